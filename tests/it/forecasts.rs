@@ -3,6 +3,7 @@
 //! `WINDLASS_FORECAST_SEED` and `WINDLASS_FORECAST_ACTIONS` replay one seed.
 
 mod actions;
+mod cases;
 mod endpoints;
 mod fleet;
 mod oracle;

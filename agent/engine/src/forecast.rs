@@ -87,6 +87,8 @@ impl ResourceEffect {
 pub enum Effect {
     Create,
     Update,
+    /// The same, but the manifest with which the resource was last applied is unknown.
+    UpdateIfDifferent,
     /// The resource is deleted and created again.
     Recreate(RecreateCause),
     /// The same, but only if the API server refuses the update.

@@ -27,7 +27,7 @@ pub(crate) use self::draft::merge;
 pub use self::{
     builder::{ApplicationChange, PlanBuilder},
     dependencies::dependency_findings,
-    draft::{Draft, ParentGate, SetChanges, declared, living},
+    draft::{Draft, ParentGate, SetChanges, commands::SearchedRemovals, declared, living},
     fates::{Fate, Work},
     forecast::{
         ACTIONS_PATH, ActionRequest, ActionResponse, ActionResult, ActionSpec, ChangedObject, FORECASTS_PATH, Forecast,

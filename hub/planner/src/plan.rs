@@ -16,7 +16,7 @@ mod delayed_prunes;
 mod earlier_steps;
 mod groups;
 mod proposals;
-mod receivers;
+pub(crate) mod receivers;
 mod requests;
 mod review;
 mod sets;

@@ -274,6 +274,6 @@ fn set_path(set: &Value) -> String {
     format!("{ARGO}/applicationsets/{}", name_of(set))
 }
 
-fn annotate(path: String, name: &str, value: &Value) -> ActionRequest {
+pub(super) fn annotate(path: String, name: &str, value: &Value) -> ActionRequest {
     patch(path, json!({"metadata": {"annotations": {name: value}}}))
 }

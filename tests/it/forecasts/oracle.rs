@@ -108,7 +108,7 @@ pub(super) struct Claim {
     /// The forecast's word for the effect.
     pub(super) action: String,
     /// The effects that make the statement true.
-    effects: &'static [Effect],
+    effects: Vec<Effect>,
     /// Whether the effect waits for something, so that it need not have happened yet.
     pub(super) waits: bool,
     /// Whether the forecast warns of a deletion, now or later.
@@ -118,7 +118,20 @@ pub(super) struct Claim {
 pub(super) fn claims(forecast: &Forecast) -> Vec<Claim> {
     use Effect::{Create, Delete, Keep, Nothing, Recreate, Restore, Update};
     let mut claims = Vec::new();
-    for (group, application) in forecast.groups.iter().flat_map(|it| it.applications.iter().map(move |app| (it, app))) {
+    let mut groups =
+        Vec::from_iter(forecast.groups.iter().flat_map(|it| it.applications.iter().map(move |app| (it, app))));
+    // An Application that its owner creates again is listed twice.
+    groups.sort_by_key(|(group, _)| group.action == ApplicationAction::Create);
+    let mut deleted = BTreeSet::new();
+    for (group, application) in groups {
+        let is_successor = deleted.contains(&application.name);
+        deleted.extend((group.action == ApplicationAction::Delete).then_some(&application.name));
+        let mut add =
+            |claim: Claim| match claims.iter_mut().find(|it: &&mut Claim| is_successor && it.place == claim.place) {
+                Some(first) if claim.effects.contains(&Create) => first.effects.push(Recreate),
+                Some(first) => first.effects.extend(claim.effects),
+                None => claims.push(claim),
+            };
         let effects: &[Effect] = match group.action {
             ApplicationAction::Create => &[Create, Restore],
             // A sync updates an Application without changing its spec.
@@ -128,10 +141,12 @@ pub(super) fn claims(forecast: &Forecast) -> Vec<Claim> {
         let (place, waits) =
             (Place::application(application.name.trim_start_matches("argocd/")), !group.wait.is_empty());
         let warns = group.action == ApplicationAction::Delete;
-        claims.push(Claim { place, action: format!("{:?}", group.action), effects, waits, warns });
+        add(Claim { place, action: format!("{:?}", group.action), effects: effects.to_vec(), waits, warns });
         for resource in &group.resources {
             let effects: &[Effect] = match resource.action {
                 ResourceAction::Create => &[Create],
+                // An update needs a reason only if the hub cannot know the live resource.
+                ResourceAction::Update if !resource.reason.is_empty() => &[Update, Keep],
                 ResourceAction::Update => &[Update],
                 ResourceAction::Recreate => &[Recreate],
                 ResourceAction::RecreateIfRefused => &[Update, Recreate],
@@ -146,7 +161,7 @@ pub(super) fn claims(forecast: &Forecast) -> Vec<Claim> {
             // A deletion needs a reason only if it waits.
             let waits = waits || (resource.action == ResourceAction::Delete && !resource.reason.is_empty());
             let place = Place::resource(&application.cluster, &resource.key);
-            claims.push(Claim { place, action: format!("{:?}", resource.action), effects, waits, warns });
+            add(Claim { place, action: format!("{:?}", resource.action), effects: effects.to_vec(), waits, warns });
         }
     }
     claims

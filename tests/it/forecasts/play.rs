@@ -63,8 +63,8 @@ impl fmt::Display for Tally {
     }
 }
 
-struct Play {
-    fleet: UntidyFleet,
+pub(super) struct Play {
+    pub(super) fleet: UntidyFleet,
     random: Random,
     history: Vec<String>,
     failures: Vec<String>,
@@ -74,32 +74,51 @@ struct Play {
 }
 
 pub(super) async fn run(seed: u64, actions: u64) -> Result<Tally> {
-    let mut fleet = UntidyFleet::start().await?;
-    fleet.populate().await?;
-    let (history, failures, confirmed) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let mut play = Play { fleet, random: Random::new(seed), history, failures, tally: Tally::default(), confirmed };
+    let mut play = Play::start(seed).await?;
     for _ in 0..actions {
         if let Err(error) = Box::pin(play.turn()).await {
-            play.failures.push(format!("{error:#}"));
+            play.fail(format!("{error:#}"));
             break;
         }
         if play.failures.len() >= FAILURES_MAX {
             break;
         }
     }
-    play.fleet.hub.stop().await;
-    let (history, failures) = (play.history.join("\n"), play.failures.join("\n"));
-    ensure!(failures.is_empty(), "the history of seed {seed}:\n{history}\nthe failures of seed {seed}:\n{failures}");
-    Ok(play.tally)
+    play.finish().await.with_context(|| format!("seed {seed}"))
 }
 
 impl Play {
+    pub(super) async fn start(seed: u64) -> Result<Self> {
+        let mut fleet = UntidyFleet::start().await?;
+        fleet.populate().await?;
+        let (history, failures, confirmed) = (vec!["start".to_owned()], Vec::new(), BTreeSet::new());
+        Ok(Self { fleet, random: Random::new(seed), history, failures, tally: Tally::default(), confirmed })
+    }
+
+    pub(super) async fn finish(self) -> Result<Tally> {
+        self.fleet.hub.stop().await;
+        let (history, failures) = (self.history.join("\n"), self.failures.join("\n"));
+        ensure!(failures.is_empty(), "the history:\n{history}\nthe failures:\n{failures}");
+        Ok(self.tally)
+    }
+
+    /// Checks the forecast of one action of a scripted history, and returns its effects as text.
+    pub(super) async fn check(&mut self, requests: &[ActionRequest]) -> Result<String> {
+        let before = self.fleet.snapshot();
+        // No commit overtakes this kind of action.
+        Box::pin(self.try_action(ActionKind::Decision, requests)).await?;
+        let changes = oracle::changes(&before, &self.fleet.snapshot());
+        Ok(Vec::from_iter(changes.iter().map(|(place, effect)| format!("{effect:?} {place}"))).join(", "))
+    }
+
     fn note(&mut self, event: impl fmt::Display) {
         self.history.push(format!("{}. {event}", self.history.len()));
     }
 
     fn fail(&mut self, failure: impl fmt::Display) {
-        self.failures.push(format!("at {}: {failure}", self.history.len() - 1));
+        let (step, recent) = (self.history.len() - 1, &self.history[self.history.len().saturating_sub(8)..]);
+        eprintln!("{}\nwrong: {failure}", recent.join("\n"));
+        self.failures.push(format!("at {step}: {failure}"));
     }
 
     async fn turn(&mut self) -> Result<()> {
@@ -122,7 +141,7 @@ impl Play {
     }
 
     /// Makes a commit that the clusters reject while it is rolled out, and accept afterwards.
-    async fn fail_commit(&mut self) -> Result<()> {
+    pub(super) async fn fail_commit(&mut self) -> Result<()> {
         let (before, name) = (self.fleet.snapshot(), self.fleet.repository.add_risky_resource()?);
         for agent in self.fleet.agents.values() {
             agent.cluster.with(|cluster| cluster.faults.reject("ConfigMap", &name, "denied by a webhook"));

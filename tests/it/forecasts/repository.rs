@@ -66,6 +66,11 @@ impl Repository {
         self.git.remove(&format!("{directory}/{name}.yaml"))
     }
 
+    /// Adds a file to a directory that cannot be rendered.
+    pub(super) fn damage(&self, directory: &str) -> Result<()> {
+        self.git.write(&format!("{directory}/damaged.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: [")
+    }
+
     pub(super) fn commit(&mut self) -> Result<()> {
         self.serial += 1;
         // The probe gets a new target with every commit.

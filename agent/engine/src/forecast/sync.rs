@@ -197,7 +197,8 @@ impl SyncForecast<'_> {
         manifest: &Value,
         options: &SyncOptions,
     ) -> Option<Effect> {
-        let update = differs(known, manifest).then_some(Effect::Update);
+        let plain = if known.manifest.is_some() { Effect::Update } else { Effect::UpdateIfDifferent };
+        let update = differs(known, manifest).then_some(plain);
         let is_rewritten = !options.is(manifest, "ApplyOutOfSyncOnly", "true")
             && (self.request().is_some() || (self.is_whole() && recreate::runs_in_every_sync(key, manifest, options)));
         if known.facts.presence == Presence::Gone {
@@ -225,7 +226,7 @@ impl SyncForecast<'_> {
         } else if may_change_immutable_field(old.unwrap_or(&Value::Null), manifest) {
             Effect::RecreateIfRefused
         } else {
-            Effect::Update
+            plain
         })
     }
 

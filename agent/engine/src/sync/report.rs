@@ -19,7 +19,7 @@ use windlass_model::{
     secret_references::REFERENCES_ANNOTATION,
     secrets,
     status::{
-        Condition, Health, HealthStatus, OperationPhase, ResourceStatus, SyncStatus,
+        Condition, Health, HealthStatus, OperationPhase, OperationReason, ResourceStatus, SyncStatus,
         blocker::{Blocker, Ending, Reason, reported_conditions},
         conditions,
     },
@@ -193,7 +193,16 @@ impl Reporter<'_> {
     }
 
     fn operation_report(&self) -> Option<OperationReport> {
-        self.operations.report(self.view.inputs, self.record, self.schedule)
+        let mut report = self.operations.report(self.view.inputs, self.record, self.schedule)?;
+        let assignment = &self.view.inputs.assignment;
+        // A bundle that is released again gets a new sync, so a rollout must not count its earlier failure.
+        let is_due_again = assignment.policy.automated.is_some()
+            && assignment.released.as_ref().is_some_and(|released| released.digest == report.bundle)
+            && self.record.attempt.as_ref().is_none_or(|attempt| attempt.digest != report.bundle);
+        if is_due_again && matches!(report.phase, OperationPhase::Failed | OperationPhase::Error) {
+            report.code = Some(OperationReason::Superseded);
+        }
+        Some(report)
     }
 
     /// Returns the health that a rollout evaluates, with the confirmation of a suspended release and any wait for a swap.

@@ -1,6 +1,6 @@
 //! A private copy of the state, to which a plan applies the commands that the hub would commit after the merge.
 
-mod commands;
+pub(super) mod commands;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -45,6 +45,13 @@ pub enum Work {
         /// Whether a rollout step starts the sync, even without automated sync.
         by_step: bool,
     },
+    /// The owner of a deleted Application creates it again.
+    Return {
+        version: Arc<Version>,
+        policy: Box<AssignmentPolicy>,
+        /// Whether the deletion has included the resources.
+        cascades: bool,
+    },
     /// The running version may pass its rollout, which releases the data that was kept for a rollback.
     Settling(Arc<Version>),
     /// The assignment has a new manual sync.
@@ -91,7 +98,11 @@ impl Rehearsal {
             windows: WindowCache::new(calendar),
             has_windows: OnceCell::new(),
         };
-        self.touched.iter().filter(|name| is_wanted(name)).filter_map(|name| reader.fate(name)).collect()
+        let fates = self.touched.iter().filter(|name| is_wanted(name)).filter_map(|name| reader.fate(name));
+        let mut fates: Vec<Fate> = fates.collect();
+        let successors: Vec<Fate> = fates.iter().filter_map(|fate| reader.successor(fate)).collect();
+        fates.extend(successors);
+        fates
     }
 }
 
@@ -109,7 +120,8 @@ impl FateReader<'_> {
             revision: String::new(),
             bypasses: Vec::new(),
         };
-        let Some(record) = living(self.state, &key) else {
+        let is_returned = self.rehearsal.returning.contains(name) && living(live, &key).is_some();
+        let Some(record) = living(self.state, &key).filter(|_| !is_returned) else {
             let was_living = before.is_some() && living(live, &key).is_some();
             return self.deleted(fate, was_living);
         };
@@ -146,7 +158,8 @@ impl FateReader<'_> {
     fn deleted(&self, mut fate: Fate, was_living: bool) -> Option<Fate> {
         let (name, live) = (&fate.name, self.rehearsal.live());
         let key = ObjectKey::application(name);
-        let (before, after) = (live.object(&key)?, self.state.object(&key));
+        let before = live.object(&key)?;
+        let after = self.state.object(&key).filter(|after| after.uid == before.uid);
         let is_thawed = live.is_deletion_restrained(name) && !self.state.is_deletion_restrained(name);
         if !was_living && !fate.is_written && !is_thawed && !self.rehearsal.woken_data.contains(name) {
             return None;
@@ -167,6 +180,31 @@ impl FateReader<'_> {
             Some(_) => live.assignment(name).and_then(|record| link_delay(self.state, &record.cluster)),
         };
         Some(Fate { action: ApplicationAction::Delete, is_written: true, ..fate })
+    }
+
+    /// Returns the fate of the Application with which an ApplicationSet or a self-healing parent replaces a deleted one.
+    fn successor(&self, deleted: &Fate) -> Option<Fate> {
+        let Work::Deletion { cascades } = deleted.work else { return None };
+        let (name, live, key) = (&deleted.name, self.rehearsal.live(), ObjectKey::application(&deleted.name));
+        let heals = |parent: &NamespacedName| {
+            let policy = self.state.assignment(parent).and_then(|record| record.policy.automated);
+            living(self.state, &ObjectKey::application(parent)).is_some() && policy.is_some_and(|it| it.self_heal)
+        };
+        let is_healed = self.rehearsal.written.contains(&key)
+            && living(live, &key)?.parent(live.control_namespace()).is_some_and(heals);
+        let assignment = live.assignment(name).filter(|_| is_healed || self.rehearsal.returning.contains(name))?;
+        let version = match live.ledger().track(name).and_then(|(.., track)| track.running()) {
+            Some(running) => Arc::clone(&running.version),
+            None => Arc::new(Version::new(assignment.target.clone()?, placement(assignment))),
+        };
+        Some(Fate {
+            revision: version.bundle.revision.clone(),
+            work: Work::Return { version, policy: Box::new(live.requested_policy(name, assignment)), cascades },
+            delay: Some(Delay::automatic("the end of its deletion")),
+            action: ApplicationAction::Create,
+            bypasses: Vec::new(),
+            ..deleted.clone()
+        })
     }
 
     /// Returns the delay of a deletion that the requests cause or bring nearer, if it has not begun.

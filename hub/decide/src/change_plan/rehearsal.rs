@@ -4,6 +4,7 @@
 //! Invariant: an effect of the requests is a difference between two copies, of which only one has the requests. Work that the
 //! hub would do anyway, such as that of an unrelated commit, is therefore in no forecast and refuses no action.
 
+mod sets;
 mod triggers;
 
 use std::{
@@ -12,20 +13,18 @@ use std::{
 };
 
 use serde_json::Value;
-use windlass_generate::GeneratorRun;
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State, app_of_apps, changes::sync_request::is_rollback, command::TargetChange,
     gating::PolicyIndex,
 };
 use windlass_model::{
     ids::NamespacedName,
-    manifest,
-    resource::{ApplicationSetSpec, ClusterSecret, Kind, WITHHELD_ANNOTATION},
+    resource::{ClusterSecret, Kind},
     windows::Calendar,
 };
 use windlass_rollout::{Comparison, KeptFields, ScopeId};
 
-use super::{Draft, Finding, ParentGate, ProblemType, draft::set_error, living};
+use super::{Draft, Finding, ParentGate, ProblemType, living};
 use crate::{
     planner::{
         ApplicationRender, Renders,
@@ -65,6 +64,8 @@ pub struct Rehearsal {
     pub(super) woken: BTreeSet<NamespacedName>,
     /// The Applications whose data stops waiting for a broken Application, or for a rollout that may be rolled back.
     pub(super) woken_data: BTreeSet<NamespacedName>,
+    /// The Applications that the requests delete, and that their ApplicationSet still generates.
+    pub(super) returning: BTreeSet<NamespacedName>,
     /// The manual syncs that have started, each with the safeguards that it bypasses.
     pub(super) syncs: BTreeMap<NamespacedName, Vec<Bypass>>,
     pub(super) findings: Vec<(ObjectKey, Finding)>,
@@ -87,6 +88,7 @@ impl Rehearsal {
             live,
             woken: BTreeSet::new(),
             woken_data: BTreeSet::new(),
+            returning: BTreeSet::new(),
             syncs: BTreeMap::new(),
             findings: Vec::new(),
             renders: Renders::default(),
@@ -181,48 +183,6 @@ impl Rehearsal {
     /// Does the same for a prune that a user must confirm.
     pub fn await_confirmed_deletion(&mut self, key: &ObjectKey) {
         self.await_deletion(key, &Delay::manual("the confirmation of its parent's prune"));
-    }
-
-    /// Applies an authorized run of an ApplicationSet's generators to one branch. Apply that of the baseline first.
-    pub fn store_generated(&mut self, branch: Branch, key: &ObjectKey, spec: &ApplicationSetSpec, run: &GeneratorRun) {
-        let BranchState { draft, waiting } = if branch == Branch::Acted { &mut self.acted } else { &mut self.baseline };
-        let stored = draft.store_generated(key, spec, run);
-        let set = draft.state().object(key).map(|set| set.value()).unwrap_or_default();
-        let gate = RemovalGate::new(draft.state());
-        for name in stored.iter().flatten() {
-            let dropped = ObjectKey::application(name);
-            let delay = match gate.obstacle(&dropped, Dependents::Deleted) {
-                Some(obstacle) => gate_delay(draft.state(), &obstacle),
-                None => Delay::manual("an approval of the ApplicationSet's deletions"),
-            };
-            let deleted = gate.deleted_with(&dropped, Dependents::Deleted, |_| false).into_iter();
-            waiting.extend(deleted.filter(|key| key.kind == Kind::Application).map(|key| (key.name, delay.clone())));
-        }
-        if branch == Branch::Acted {
-            self.touched.extend(self.acted.waiting.keys().cloned());
-            self.report_set(key, &set, run);
-            self.note_rejection(key, stored.map(drop));
-        }
-    }
-
-    /// Adds the problems of an ApplicationSet that it lacks in the baseline.
-    fn report_set(&mut self, key: &ObjectKey, set: &Value, run: &GeneratorRun) {
-        if self.written.contains(key) {
-            run.notes().into_iter().for_each(|note| self.add_finding(key, Finding::new(ProblemType::Warning, note)));
-        }
-        let Some(message) = set_error(set) else { return };
-        let before = self.state(Branch::Baseline).object(key).map(|set| set.value()).unwrap_or_default();
-        let is_known = set_error(&before) == Some(message);
-        let is_withheld = manifest::annotation(set, WITHHELD_ANNOTATION).is_some_and(|it| !it.is_empty());
-        let finding = match (run.result.is_err(), is_known) {
-            // The requests take effect once the generators work again.
-            (true, true) => Finding::not_planned(format!("its generators fail, so the effect is unknown: {message}")),
-            (false, true) if self.written.contains(key) => Finding::new(ProblemType::Existing, message),
-            (false, true) => return,
-            (false, false) if is_withheld => Finding::new(ProblemType::ApprovalRequired, message),
-            (_, false) => Finding::new(ProblemType::Error, message),
-        };
-        self.add_finding(key, finding);
     }
 
     /// Stores the planner's results for some Applications.

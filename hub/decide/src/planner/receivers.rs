@@ -10,6 +10,7 @@
 //! stops the prunes of all others. Other resources wait only for a related receiver that the same change may have reached.
 
 mod inputs;
+pub mod stored;
 mod unsettled;
 
 use std::{
@@ -192,6 +193,28 @@ impl Claim {
         let projects = vec![if is_literal(project) { project } else { "*" }.to_owned()];
         let mut claim = Self { namespace, projects, ..Self::default() };
         urls.for_each(|url| claim.add_repository(url));
+        claim
+    }
+
+    /// Returns the claim of a stored Application with this reach.
+    #[must_use]
+    pub fn of_application(state: &State, record: &ObjectRecord, reach: &Reach) -> Self {
+        let spec = record.spec().unwrap_or_default();
+        let mut claim = Self::of_spec(project_of(&spec), &spec);
+        claim.add_owners(state, record);
+        if *reach == Reach::AnyCluster {
+            claim.extend_to_children(state, project_of(&spec));
+        }
+        claim
+    }
+
+    /// Returns the claim of the Applications that an ApplicationSet has yet to generate.
+    #[must_use]
+    pub fn of_set(state: &State, set: &ObjectRecord) -> Self {
+        let value = set.value();
+        let template = json::at(&value, &["spec", "template", "spec"]).unwrap_or(&Value::Null);
+        let mut claim = Self::of_spec(project_of(template), template);
+        claim.add_owners(state, set);
         claim
     }
 
@@ -385,6 +408,12 @@ impl fmt::Display for Awaited {
 }
 
 impl Receiver {
+    /// Returns a receiver that may create Applications.
+    #[must_use]
+    pub const fn creator(key: ObjectKey, delay: Delay, claim: Claim) -> Self {
+        Self { key, delay, reach: Reach::AnyCluster, claim }
+    }
+
     /// Returns the event after which the receiver's manifests are known.
     #[must_use]
     pub fn event(&self) -> Awaited {

@@ -32,7 +32,7 @@ use windlass_model::{
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
 };
 
-pub(crate) use self::{content::ApplicationBuilder, moves::new_parent};
+pub(crate) use self::{content::ApplicationBuilder, moves::new_parent, report::is_stopped};
 pub use self::{moves::Moves, oci_upgrade::OciUpgrade};
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
@@ -92,18 +92,34 @@ pub fn plan(
     plan_behind(Some(&RemovalGate::new(state)), (state, moves), (key, set), spec, run, wall, new_uid)
 }
 
-/// Returns the report of a run whose deletions wait for a receiver of their resources. It accepts nothing,
-/// so an approval stays valid.
-#[must_use]
-pub fn report_awaited_receiver(
-    (key, set): (&ObjectKey, &Arc<ObjectRecord>),
-    run: &GeneratorRun,
-    wall: Millis,
-    awaited: &super::receivers::Awaited,
-) -> Vec<Write> {
-    let mut report = SetReport::new(key, set, wall);
-    report.waiting = Some(format!("no Application is deleted until {awaited}"));
-    report.writes(run)
+impl SetPlan {
+    /// Returns the Applications that the plan deletes.
+    #[must_use]
+    pub fn removed(&self, set: &ObjectKey) -> Vec<ObjectKey> {
+        let mut removed = Vec::new();
+        for command in &self.first {
+            if let Command::Withdraw { changes, .. } = command {
+                let deleted = changes.iter().filter(|change| change.body.is_none());
+                let namespace = set.name.namespace.as_str();
+                removed.extend(deleted.map(|it| ObjectKey::new(Kind::Application, namespace, it.name.as_str())));
+            }
+        }
+        removed
+    }
+
+    /// Postpones the deletions and moves for a receiver of their resources. The report accepts nothing, so an approval stays valid.
+    pub fn await_receiver(
+        &mut self,
+        (key, set): (&ObjectKey, &Arc<ObjectRecord>),
+        run: &GeneratorRun,
+        wall: Millis,
+        awaited: &super::receivers::Awaited,
+    ) {
+        let mut report = SetReport::new(key, set, wall);
+        report.waiting = Some(format!("no Application is deleted until {awaited}"));
+        self.first.retain(|command| !matches!(command, Command::Withdraw { .. }));
+        self.report = report.writes(run);
+    }
 }
 
 /// Does the same as [`plan`], as if the rollouts had released every deletion.

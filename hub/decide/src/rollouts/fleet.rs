@@ -19,7 +19,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     job_checks::JobOutcome,
     resource::{Kind, LabelSelector, StepWindow},
-    status::{HealthStatus, SyncStatus},
+    status::{HealthStatus, OperationReason, SyncStatus},
     windows::Calendar,
 };
 use windlass_protocol::{
@@ -400,8 +400,7 @@ fn observation_of<'a>(state: &'a State, name: &NamespacedName, record: &Assignme
 /// Returns whether a sync cannot continue before a user's confirmation, or before a prune that the hub delays.
 fn awaits_user_or_prune(object: &ObjectRecord, record: &AssignmentRecord) -> bool {
     let (flags, operation) = (object.status_flags(), record.receipt.as_ref().and_then(|it| it.operation.as_ref()));
-    let awaits_prune = operation
-        .is_some_and(|it| !it.phase.is_final() && it.reason() == windlass_model::status::OperationReason::BlockedPrune);
+    let awaits_prune = operation.is_some_and(|it| !it.phase.is_final() && it.reason() == OperationReason::BlockedPrune);
     awaits_consent(record) || (awaits_prune && (flags.has_pending_prune || flags.has_delayed_prune))
 }
 
@@ -416,6 +415,7 @@ fn report(record: &AssignmentRecord, observation: Option<&Observation>) -> Repor
     let release = observation.and_then(|observation| observation.release.as_ref());
     // The report describes the previous attempt until a requested sync has finished.
     let is_pending = record.operation.is_some();
+    let is_superseded = receipt.operation.as_ref().is_some_and(|it| it.code == Some(OperationReason::Superseded));
     // The sync status describes the target. An unreadable target says nothing about another released bundle.
     let is_compared = receipt.sync != SyncStatus::Unknown
         || (record.target.as_ref().map(|bundle| bundle.digest) != released && receipt.health != HealthStatus::Unknown);
@@ -425,7 +425,7 @@ fn report(record: &AssignmentRecord, observation: Option<&Observation>) -> Repor
         is_applied: has_applied(record) && is_compared,
         has_synced: is_pending
             || receipt.operation.as_ref().is_some_and(|operation| Some(operation.bundle) == released),
-        has_sync_failed: !is_pending && has_sync_failed(receipt, released),
+        has_sync_failed: !is_pending && !is_superseded && has_sync_failed(receipt, released),
         health: release.map_or(receipt.health, |release| release.health),
         new_health: release.map_or(receipt.health, |release| release.new_health),
         interrupted_at: observation

@@ -5,15 +5,17 @@
 //! | `case` | the inputs that decide the effects, read from the states |
 //! | `prediction` | the effects of those inputs, by [`windlass_engine::forecast`] |
 //! | `neighbours` | the resources that other Applications of the cluster need |
+//! | `waits` | the deletions that wait for the manifests of another Application |
 //!
 //! The work needs the CPU, so run it on a thread of its own.
 
 mod case;
 mod neighbours;
 mod prediction;
+mod waits;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
@@ -21,15 +23,14 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 use windlass_decide::{
     agents::rules::data_kinds,
-    change_plan::{ChangedResource, ResourceAction},
-    status::blockers::{AwaitedReceiver, receiver_of_deletion},
+    change_plan::{ChangedResource, ResourceAction, living},
 };
-use windlass_engine::forecast::Effect;
-use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_core::{ObjectKey, State, app_of_apps};
 use windlass_model::{
     data_kinds::DataKinds,
     ids::{Digest, NamespacedName},
-    status::blocker::Reason,
+    manifest::ResourceKey,
+    resource::KINDS,
 };
 use windlass_protocol::message::AssignmentPolicy;
 use windlass_rollout::Version;
@@ -38,8 +39,9 @@ use self::{
     case::{Case, Report},
     neighbours::NeighbourCache,
     prediction::{Bundles, Prediction},
+    waits::ReceiverCache,
 };
-use super::{PlanServices, resources::explain};
+use super::PlanServices;
 
 /// The maximum number of stored bundles that stay parsed. A fleet shares few, or else has one for each Application.
 const PARSED_MAX: usize = 128;
@@ -83,11 +85,18 @@ pub(super) struct EffectReader {
     /// The results, by the digest of their [`Case`].
     predictions: Mutex<BTreeMap<Digest, Arc<Prediction>>>,
     neighbours: NeighbourCache,
+    receivers: ReceiverCache,
     kinds: OnceLock<DataKinds>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the key that a resource has if the hub stores it.
+pub(super) fn hub_key(resource: &ResourceKey) -> Option<ObjectKey> {
+    let info = KINDS.iter().find(|it| it.group == resource.group && it.name == resource.kind)?;
+    Some(ObjectKey::new(info.kind, resource.namespace.as_str(), resource.name.as_str()))
 }
 
 impl ResourceEffects {
@@ -98,8 +107,8 @@ impl ResourceEffects {
 
 impl EffectReader {
     pub(super) fn new(services: Arc<PlanServices>) -> Self {
-        let (rendered, parsed, predictions, neighbours, kinds) = Default::default();
-        Self { services, rendered, parsed, predictions, neighbours, kinds }
+        let (rendered, parsed, predictions, neighbours, receivers, kinds) = Default::default();
+        Self { services, rendered, parsed, predictions, neighbours, receivers, kinds }
     }
 
     /// Adds manifests that were rendered for this forecast and are not stored.
@@ -122,17 +131,22 @@ impl EffectReader {
                 _ => ResourceEffects::default(),
             };
         };
-        let mut lacks_report = false;
-        if let Some(digest) = case.detail {
-            let report: Option<Report> = self.services.renderer.report(digest).await;
-            lacks_report = report.is_none();
-            case.report = report.map(Report::without_details).unwrap_or_default();
-        }
-        let Some(prediction) = self.predict(&case, draft).await else {
+        let lacks_report = !self.read_report(&mut case).await;
+        let Some(prediction) = Box::pin(self.predict_with_waits(&mut case, (live, draft), name)).await else {
             return ResourceEffects::incomplete(UNREADABLE_BUNDLE);
         };
         let resources = self.without_moves(&prediction, (live, draft), name).await;
-        let resources = self.with_receiver_wait(resources, (live, draft), name);
+        let mut resources = self.with_receiver_wait(resources, (live, draft), name);
+        // Another request of the same action can delete a child that its parent keeps.
+        let is_outdated = |it: &ChangedResource| {
+            let key = hub_key(&it.key).filter(|_| it.action == ResourceAction::Keep);
+            key.is_some_and(|key| living(live, &key).is_some() && living(draft, &key).is_none())
+        };
+        if live.assignment(name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER)
+            && resources.iter().any(is_outdated)
+        {
+            resources = resources.iter().filter(|it| !is_outdated(it)).cloned().collect();
+        }
         let mut unknowns = prediction.unknowns(&resources);
         unknowns.extend(case.unknowns.iter().filter(|_| !resources.is_empty()));
         unknowns.extend(lacks_report.then_some(UNREADABLE_REPORT));
@@ -140,34 +154,38 @@ impl EffectReader {
         ResourceEffects { resources, unknowns, is_incomplete: lacks_report && case.may_delete() }
     }
 
-    /// Marks the data that a deleted Application keeps for a broken one. If it already waits, only that data is left.
-    fn with_receiver_wait(
+    /// Returns the effects of the first sync of the Application that replaces a deleted one.
+    pub(super) async fn successor(
         &self,
-        resources: Arc<[ChangedResource]>,
         (live, draft): (&State, &State),
         name: &NamespacedName,
-    ) -> Arc<[ChangedResource]> {
-        let is_data = |it: &ChangedResource| it.may_hold_data && it.action == ResourceAction::Delete;
-        let waits = |state: &State| {
-            let Some(record) = state.object(&ObjectKey::application(name)).filter(|it| it.deleting) else {
-                return false;
-            };
-            let content = self.services.renderer.stored_content();
-            receiver_of_deletion(state, content, (name, record)) == Some(AwaitedReceiver::Stalled)
+        (version, policy): (&Version, &AssignmentPolicy),
+        cascades: bool,
+    ) -> ResourceEffects {
+        let deletion = self.effects(live, draft, name, Occasion::Deletion { cascades }).await;
+        let deleted: BTreeSet<_> =
+            deletion.resources.iter().filter(|it| it.action.is_deletion()).map(|it| &it.key).collect();
+        let Some(mut case) = Case::of_successor(live, name, (version, policy)) else {
+            return ResourceEffects::default();
         };
-        if !resources.iter().any(is_data) {
-            return resources;
-        }
-        let (has_waited, will_wait) = (waits(live), waits(draft));
-        if !has_waited && !will_wait {
-            return resources;
-        }
-        let mut left = resources.to_vec();
-        left.retain(|it| !has_waited || is_data(it));
-        for resource in left.iter_mut().filter(|it| will_wait && is_data(it)) {
-            resource.reason = explain(Effect::DeleteLater(Reason::UnknownReceiver));
-        }
-        left.into()
+        self.read_report(&mut case).await;
+        let on_kept = self.predict(&case, draft).await;
+        let on_empty = self.predict(&case.without_cluster(), draft).await;
+        let Some((on_kept, on_empty)) = on_kept.zip(on_empty) else {
+            return ResourceEffects::incomplete(UNREADABLE_BUNDLE);
+        };
+        let kept =
+            on_kept.resources.iter().filter(|it| it.action != ResourceAction::Keep && !deleted.contains(&it.key));
+        let resources = kept.chain(on_empty.resources.iter().filter(|it| deleted.contains(&it.key))).cloned().collect();
+        ResourceEffects { resources, ..ResourceEffects::default() }
+    }
+
+    /// Adds the agent's last report to a case. Returns false if there is one that cannot be read.
+    async fn read_report(&self, case: &mut Case) -> bool {
+        let Some(digest) = case.detail else { return true };
+        let Some(report) = self.services.renderer.report::<Report>(digest).await else { return false };
+        case.report = report.without_details();
+        true
     }
 
     /// Returns `None` if a bundle that decides the result cannot be read.

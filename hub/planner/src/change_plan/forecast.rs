@@ -20,7 +20,7 @@ use windlass_decide::{
     access::{PlanAccess, Rights, authorize_run, sets::has_generator},
     change_plan::{
         BoundForecast, Branch, ChangedResource, Draft, Fate, FateEffects, Finding, ForecastBuilder, ProblemType,
-        Rehearsal, ResourceAction, Work, living,
+        Rehearsal, ResourceAction, SearchedRemovals, Work, living,
     },
     status::blockers::{AwaitedReceiver, receiver_of_deletion},
 };
@@ -38,7 +38,10 @@ use super::{
     effects::{EffectReader, Occasion, ResourceEffects},
     off_thread,
 };
-use crate::generator_previews::{GeneratorServices, PreviewError};
+use crate::{
+    generator_previews::{GeneratorServices, PreviewError},
+    plan::receivers::standing::StandingReceivers,
+};
 
 /// The maximum duration of a forecast, including its wait for others.
 const FORECAST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -135,7 +138,11 @@ impl ForecastRun {
             // Those steps have written only statuses and assignments.
             self.rehearsal.take_changed();
             sets = self.rehearsal.follow_released_removals::<Rights>();
+            Box::pin(self.wake_prunes()).await;
             Box::pin(parents.follow(&mut self.rehearsal, &self.renderer)).await;
+            if !changed.is_empty() {
+                sets.append(&mut self.rehearsal.sets_with_receivers());
+            }
             changed = self.rehearsal.take_changed();
             if changed.is_empty() && sets.is_empty() {
                 return Ok(());
@@ -145,6 +152,16 @@ impl ForecastRun {
             "the Applications and ApplicationSets still changed each other after {ROUNDS_MAX} rounds: check the \
              app-of-apps for two parents that manage the same object"
         )))
+    }
+
+    /// Records the prunes whose receiver the requests have deleted, repaired or synced.
+    async fn wake_prunes(&mut self) {
+        for name in self.rehearsal.waiting_prunes() {
+            let states = (self.rehearsal.live(), self.rehearsal.state(Branch::Acted));
+            if self.renderer.effects.ends_wait(states, &name).await {
+                self.rehearsal.wake(name);
+            }
+        }
     }
 
     fn follow_cluster_secrets(&mut self, changed: &BTreeSet<ObjectKey>) {
@@ -177,7 +194,13 @@ impl ForecastRun {
             let finding = match tokio::time::timeout(SOURCE_TIMEOUT, running).await {
                 Ok(Ok(mut preview)) => {
                     authorize_run(self.rehearsal.state(branch), (key, &record), &preview.spec, &mut preview.run);
-                    self.rehearsal.store_generated(branch, key, &preview.spec, &preview.run);
+                    let (generated, mut searched) = ((&*preview.spec, &preview.run), SearchedRemovals::new());
+                    while let Some(removed) = self.rehearsal.store_generated((branch, key), generated, &searched) {
+                        let state = self.rehearsal.state(branch);
+                        let search =
+                            StandingReceivers::new(self.services.renderer.reader(), self.renderer.checks(state));
+                        searched.insert(removed.clone(), Box::pin(search.of_set(state, key, removed)).await);
+                    }
                     continue;
                 }
                 Ok(Err(PreviewError::Invalid(message))) => Finding::new(ProblemType::Error, message),
@@ -237,6 +260,10 @@ async fn effects_of(reader: &EffectReader, rehearsal: &Rehearsal, fate: &Fate) -
         Work::Deletion { cascades } => Occasion::Deletion { cascades: *cascades },
         Work::Release { version, policy, is_undo, by_step } => {
             Occasion::Release { version, policy, is_undo: *is_undo, by_step: *by_step }
+        }
+        Work::Return { version, policy, cascades } => {
+            let states = (rehearsal.live(), rehearsal.state(Branch::Acted));
+            return Box::pin(reader.successor(states, &fate.name, (version, policy), *cascades)).await;
         }
         Work::Settling(version) => return Box::pin(released_data(reader, rehearsal, &fate.name, version)).await,
         Work::Operation => Occasion::Operation,

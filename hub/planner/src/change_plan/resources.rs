@@ -162,7 +162,7 @@ pub(super) fn describe(
 pub(super) const fn action_of(effect: Effect) -> ResourceAction {
     match effect {
         Effect::Create => ResourceAction::Create,
-        Effect::Update => ResourceAction::Update,
+        Effect::Update | Effect::UpdateIfDifferent => ResourceAction::Update,
         Effect::Recreate(_) => ResourceAction::Recreate,
         Effect::RecreateIfRefused => ResourceAction::RecreateIfRefused,
         Effect::DeleteLater(Reason::Confirmation) => ResourceAction::DeleteAfterConfirmation,
@@ -176,6 +176,7 @@ pub(super) const fn action_of(effect: Effect) -> ResourceAction {
 pub(super) fn explain(effect: Effect) -> String {
     let text = match effect {
         Effect::Create | Effect::Update | Effect::Delete => "",
+        Effect::UpdateIfDifferent => "an earlier sync has left the resource behind, so it may already match",
         Effect::Recreate(RecreateCause::Forced) => "Replace=true applies together with Force",
         Effect::Recreate(RecreateCause::NewRole) => "the role of a binding cannot be changed",
         Effect::Recreate(RecreateCause::Hook) => "the hook has the delete policy BeforeHookCreation",

@@ -141,7 +141,7 @@ fn follow_earlier_steps(
 }
 
 /// Returns the children that a parent deletes by syncing its target. Returns all of them if the target cannot be read.
-async fn removed_children(renderer: &Renderer, state: &State, parent: &NamespacedName) -> Vec<ObjectKey> {
+pub(super) async fn removed_children(renderer: &Renderer, state: &State, parent: &NamespacedName) -> Vec<ObjectKey> {
     let mut open = children_of(state, parent);
     if open.is_empty() {
         return open;
@@ -303,27 +303,23 @@ impl Planner {
             if pending.awaited.is_none() || !is_stored(name, pending) {
                 continue;
             }
-            let mut previous_owners = with_descendants(&state, removed_children(&renderer, &state, name).await);
-            let bare = if have_data(&renderer, &state, &previous_owners).await {
-                BTreeSet::new()
-            } else {
-                previous_owners.clone()
-            };
-            previous_owners.insert(ObjectKey::application(name));
             let is_pruned = is_synced(&state, name, pending)
                 && is_report_complete(&state, renderer.stored_content(), name)
                 && search.reported_data(name, true).await.is_some_and(|left| left.is_empty());
-            let pruning = Some((name, pending.earlier_namespace.as_str()));
-            let awaited =
-                if is_pruned { None } else { search.awaited(&previous_owners, &bare, pruning, &pending.start).await };
+            let awaited = if is_pruned {
+                None
+            } else {
+                search.awaited_by_prune(name, &pending.earlier_namespace, &pending.start).await
+            };
             let is_news = awaited.is_none() || pending.start.found.elapsed() >= NAMED_AFTER;
             if is_news && awaited != pending.awaited {
                 pending.awaited = awaited;
                 outdated.push(name.clone());
             }
         }
-        outdated.extend(search.outdated);
-        self.prune_search = search.memory;
+        let (memory, receivers) = search.finish();
+        outdated.extend(receivers);
+        self.prune_search = memory;
         outdated.extend(follow_earlier_steps(&state, renderer.stored_content(), &mut all));
         self.pending_prunes = all;
         self.plan_again(outdated);

@@ -230,8 +230,9 @@ impl DelayedPrunes {
                 outdated.push(name.clone());
             }
         }
-        self.search = receivers.memory;
-        outdated.extend(receivers.outdated);
+        let (memory, receivers) = receivers.finish();
+        self.search = memory;
+        outdated.extend(receivers);
         outdated
     }
 

@@ -1,4 +1,7 @@
-//! Finds the Applications and ApplicationSets whose newest manifests are unknown, and triggers the polls that they need.
+//! Finds the Applications and ApplicationSets whose newest manifests are unknown, and the event that a removal must wait for.
+
+mod evaluations;
+pub(crate) mod standing;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,16 +9,12 @@ use std::{
     time::Duration,
 };
 
-use serde_json::Value;
 use tokio::time::Instant;
 use windlass_decide::planner::{
     Applications, previews,
-    receivers::{Awaited, Claim, Contents, Delay, Place, Reach, Receiver, Unsettled, project_of, unsynced_children},
-    references::{RefSnapshot, SourceTypes as _},
-    tracker::{RemoteInput, Tracker},
+    receivers::{Awaited, Claim, Contents, Delay, Place, Reach, Receiver, Unsettled, stored, unsynced_children},
 };
-use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped};
+use windlass_hub_core::{ObjectKey, State, app_of_apps};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
     application::project_or_default,
@@ -25,16 +24,13 @@ use windlass_model::{
     resource::Kind,
     status::ResourceStatus,
 };
-use windlass_source::{CommitId, Sources};
 
+use self::evaluations::Evaluations;
 use super::{
     Planner,
-    data_moves::with_descendants,
-    sets::SetCache,
-    tracked_refs::{Polled, snapshot},
-    watch::{RefKey, Watches},
+    data_moves::{have_data, removed_children, with_descendants},
 };
-use crate::{generator_trees, rendering::Renderer};
+use crate::rendering::Renderer;
 
 /// The start of a wait for receivers.
 #[derive(Clone, Debug)]
@@ -50,26 +46,27 @@ pub(super) struct WaitStart {
 /// The receivers that the waits of one search still had, by the start of the wait. The next search continues from them.
 pub(super) type SearchMemory = BTreeMap<Instant, Unsettled>;
 
-/// A search in one snapshot of the state. It remembers its results, because many removals share a time and a cluster.
-pub(super) struct ReceiverSearch<'a> {
-    state: &'a State,
-    applications: Arc<Applications>,
-    pub(super) kinds: DataKinds,
-    repositories: &'a Repositories,
-    sources: &'a Sources,
-    renderer: &'a Renderer,
-    tracker: &'a Tracker<Polled>,
-    sets: &'a BTreeMap<ObjectKey, SetCache>,
-    watches: &'a mut Watches,
+/// The results of a search. Many removals share a time and a cluster.
+#[derive(Default)]
+struct SearchCache {
     /// The Applications whose spec is not planned or is refused. Their assignment may be missing or name another cluster.
     unplanned: Option<BTreeMap<Reach, Vec<NamespacedName>>>,
     /// The objects that their owner has dropped. They receive nothing, and often fail because their source is gone too.
     dropped: Option<BTreeSet<ObjectKey>>,
     found: BTreeMap<(Reach, Instant), Vec<Receiver>>,
+}
+
+/// A search in one snapshot of the state.
+pub(super) struct ReceiverSearch<'a> {
+    state: &'a State,
+    applications: Arc<Applications>,
+    pub(super) kinds: DataKinds,
+    renderer: &'a Renderer,
+    /// `None` in a forecast, which finds only the receivers that the state shows.
+    evaluations: Option<Evaluations<'a>>,
+    cache: SearchCache,
     previous: SearchMemory,
-    pub(super) memory: SearchMemory,
-    /// The receivers with an outdated remote input. No poll plans them, so pass them to [`Planner::plan_again`].
-    pub(super) outdated: Vec<NamespacedName>,
+    memory: SearchMemory,
 }
 
 impl<'a> ReceiverSearch<'a> {
@@ -82,24 +79,37 @@ impl<'a> ReceiverSearch<'a> {
         let read = |state: &State| repositories.applications(state);
         let (applications, _) = planner.cluster_cache.applications(state, repositories.version, read);
         let Planner { sources, renderer, tracker, sets, watches, .. } = planner;
-        let (unplanned, dropped, found, outdated) = (None, None, BTreeMap::new(), Vec::new());
-        Self {
-            state,
-            applications,
-            kinds: windlass_decide::agents::rules::data_kinds(state),
-            repositories,
-            sources,
-            renderer,
-            tracker,
-            sets,
-            watches,
-            unplanned,
-            dropped,
-            found,
-            previous,
-            memory: SearchMemory::new(),
-            outdated,
-        }
+        let search = Self::in_state(state, Arc::clone(&applications), renderer);
+        let outdated = Vec::new();
+        let evaluations =
+            Evaluations { state, applications, repositories, sources, renderer, tracker, sets, watches, outdated };
+        Self { evaluations: Some(evaluations), previous, ..search }
+    }
+
+    fn in_state(state: &'a State, applications: Arc<Applications>, renderer: &'a Renderer) -> Self {
+        let (cache, previous, memory) = Default::default();
+        let kinds = windlass_decide::agents::rules::data_kinds(state);
+        Self { state, applications, kinds, renderer, evaluations: None, cache, previous, memory }
+    }
+
+    /// Returns the memory for the next search, and the Applications to pass to [`Planner::plan_again`].
+    pub(super) fn finish(self) -> (SearchMemory, Vec<NamespacedName>) {
+        (self.memory, self.evaluations.map(|it| it.outdated).unwrap_or_default())
+    }
+
+    /// Returns the event that an Application waits for before it prunes data, which may be in `earlier_namespace`.
+    pub(super) async fn awaited_by_prune(
+        &mut self,
+        name: &NamespacedName,
+        earlier_namespace: &str,
+        start: &WaitStart,
+    ) -> Option<Awaited> {
+        let (state, renderer) = (self.state, self.renderer);
+        let mut previous_owners = with_descendants(state, removed_children(renderer, state, name).await);
+        let has_data = have_data(renderer, state, &previous_owners).await;
+        let bare = if has_data { BTreeSet::new() } else { previous_owners.clone() };
+        previous_owners.insert(ObjectKey::application(name));
+        self.awaited(&previous_owners, &bare, Some((name, earlier_namespace)), start).await
     }
 
     /// Returns the event that the data of `previous_owners` waits for. The owners in `bare` have no data. All are deleted,
@@ -121,7 +131,7 @@ impl<'a> ReceiverSearch<'a> {
             all.into_iter().map(move |place| Place { is_deleted, changed_with: start.broken.clone(), ..place })
         };
         let awaited = self.awaited_in(previous_owners.iter().flat_map(places).collect(), previous_owners, start).await;
-        let has_receivers = self.found.iter().any(|((_, since), all)| *since == found && !all.is_empty());
+        let has_receivers = self.cache.found.iter().any(|((_, since), all)| *since == found && !all.is_empty());
         if !has_receivers || awaited.as_ref().is_some_and(|it| *it != Awaited::Others) {
             return awaited;
         }
@@ -213,10 +223,13 @@ impl<'a> ReceiverSearch<'a> {
 
     async fn receivers(&mut self, reach: Reach, since: Instant) -> &[Receiver] {
         let key = (reach, since);
-        if !self.found.contains_key(&key) {
+        if !self.cache.found.contains_key(&key) {
             let mut found = Vec::new();
             for name in self.applications_with(&key.0) {
-                found.extend(self.application(&name, &key.0, since).await);
+                found.extend(match &mut self.evaluations {
+                    Some(evaluations) => evaluations.application(&name, &key.0, since).await,
+                    None => stored::application((self.state, &self.applications), &name, &key.0),
+                });
             }
             if key.0 == Reach::AnyCluster {
                 let state = self.state;
@@ -225,25 +238,34 @@ impl<'a> ReceiverSearch<'a> {
                     found.extend(children(self.renderer, (state, &self.applications), parent, target.digest).await);
                 }
                 for (set, record) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {
-                    found.extend(self.set(set, record, since).await);
+                    found.extend(match &mut self.evaluations {
+                        Some(evaluations) => evaluations.set(set, record, since).await,
+                        None => stored::set(state, set, record),
+                    });
                 }
             }
-            let (state, renders) = (self.state, &self.tracker.renders);
-            let dropped = self.dropped.get_or_insert_with(|| with_descendants(state, renders.abandoned(state)));
+            let (state, renders) = (self.state, self.evaluations.as_ref().map(|it| &it.tracker.renders));
+            let abandoned = || renders.map_or_else(|| stored::dropped(state), |renders| renders.abandoned(state));
+            let dropped = self.cache.dropped.get_or_insert_with(|| with_descendants(state, abandoned()));
             found.retain(|it| matches!(it.delay, Delay::UnsyncedBy(_)) || !dropped.contains(&it.key));
             self.memory.entry(since).or_default().record(self.previous.get(&since), state, &key.0, &mut found);
-            self.found.insert(key.clone(), found);
+            self.cache.found.insert(key.clone(), found);
         }
-        self.found.get(&key).map(Vec::as_slice).unwrap_or_default()
+        self.cache.found.get(&key).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Returns the Applications that have this reach, or may be about to.
     fn applications_with(&mut self, reach: &Reach) -> BTreeSet<NamespacedName> {
-        let (state, applications, tracker) = (self.state, &self.applications, self.tracker);
-        let unplanned = self.unplanned.get_or_insert_with(|| {
+        let (state, applications) = (self.state, &self.applications);
+        let tracker = self.evaluations.as_ref().map(|it| it.tracker);
+        let unplanned = self.cache.unplanned.get_or_insert_with(|| {
             let mut unplanned: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (key, record) in state.objects(Kind::Application, None) {
-                if tracker.planned_sources(&key.name, record).is_none() || state.assignment(&key.name).is_none() {
+                let is_planned = match tracker {
+                    Some(tracker) => tracker.planned_sources(&key.name, record).is_some(),
+                    None => !record.status_flags().has_invalid_spec,
+                };
+                if !is_planned || state.assignment(&key.name).is_none() {
                     let destination = Applications::destination_of(record);
                     // An Application for `in-cluster` is a parent only if it has children or has never been planned.
                     let known = state.assignment(&key.name).filter(|known| known.cluster != app_of_apps::CLUSTER);
@@ -262,102 +284,6 @@ impl<'a> ReceiverSearch<'a> {
         let arriving = unplanned.get(reach).into_iter().flatten();
         state.assignments_of(cluster).map(|(name, _)| name).chain(arriving).cloned().collect()
     }
-
-    /// Returns an Application as a receiver, unless it has been evaluated since `since`.
-    async fn application(&mut self, name: &NamespacedName, reach: &Reach, since: Instant) -> Option<Receiver> {
-        let (state, tracker, key) = (self.state, self.tracker, ObjectKey::application(name));
-        let record = state.object(&key).filter(|record| !record.deleting)?;
-        let is_parent = state.assignment(name).is_some_and(|known| known.cluster == app_of_apps::CLUSTER);
-        let is_paused = is_skipped(record) || self.applications.stays_paused(state, name, record);
-        let is_failing = state.status_inputs(name, &record.uid).is_failing();
-        let is_assigned = state.assignment(name).is_some();
-        let sources: Option<Vec<_>> = tracker.planned_sources(name, record).map(Iterator::collect);
-        let read = sources.iter().flatten().filter(|(_, planned)| planned.error.is_none());
-        let read: Vec<&RefKey> = read.map(|(source, _)| *source).collect();
-        let delay = match sources {
-            _ if is_paused || (is_parent && is_failing) => Delay::Stopped,
-            None => Delay::Evaluating,
-            Some(_) if !is_assigned => Delay::Stopped,
-            Some(sources) => {
-                let mut delays = self.remote_delays(name, since).await;
-                for (source, planned) in sources {
-                    delays.extend(self.poll(source, since, |polled| polled == planned).await);
-                }
-                first_delay(delays).or_else(|| is_failing.then_some(Delay::Unrendered))?
-            }
-        };
-        let delay = if is_failing && delay != Delay::Unrendered { Delay::Stopped } else { delay };
-        let spec = record.spec().unwrap_or_default();
-        let mut claim = Claim::of_spec(project_of(&spec), &spec);
-        read.into_iter().for_each(|(origin, _)| claim.add_readable(&origin.url));
-        for remote in tracker.remotes(name) {
-            if let RemoteInput::Reference((origin, _), _) = remote {
-                claim.add_repository(&origin.url);
-            }
-        }
-        claim.add_owners(state, record);
-        if *reach == Reach::AnyCluster {
-            claim.extend_to_children(state, project_of(&spec));
-        }
-        Some(Receiver { key, delay, reach: reach.clone(), claim })
-    }
-
-    /// Returns the delays that an Application's remote inputs cause, and notes whether it must be rendered again.
-    async fn remote_delays(&mut self, name: &NamespacedName, since: Instant) -> Vec<Delay> {
-        let (tracker, mut delays, mut is_outdated) = (self.tracker, Vec::new(), false);
-        for remote in tracker.remotes(name) {
-            match remote {
-                RemoteInput::Reference(key, commit) => {
-                    let is_evaluated = |polled: &RefSnapshot<CommitId>| {
-                        is_outdated |= polled.commit.as_ref() != Some(commit);
-                        !is_outdated
-                    };
-                    delays.extend(self.poll(key, since, is_evaluated).await);
-                }
-                RemoteInput::File(url, read_at) if *read_at < since => {
-                    self.renderer.expire_remote_file(url, since);
-                    delays.push(Delay::Evaluating);
-                    is_outdated = true;
-                }
-                RemoteInput::File(..) => {}
-            }
-        }
-        self.outdated.extend((is_outdated && !tracker.is_incomplete(name)).then(|| name.clone()));
-        delays
-    }
-
-    /// Returns an ApplicationSet as a receiver, unless its Applications have been generated since `since`.
-    async fn set(&mut self, key: &ObjectKey, record: &ObjectRecord, since: Instant) -> Option<Receiver> {
-        let (value, cache) = (record.value(), self.sets.get(key));
-        let reader = self.repositories.reader_for_set(self.sources, self.state, &value);
-        let template = json::at(&value, &["spec", "template", "spec"]).unwrap_or(&Value::Null);
-        let project = project_of(template);
-        let mut claim = Claim::of_spec(project, template);
-        let mut delays = Vec::from_iter(cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)));
-        for (url, revision) in cache.map(SetCache::references).unwrap_or_default() {
-            claim.add_repository(url);
-            let repository = reader.repository(url);
-            let source = (repository.origin(), generator_trees::reference(revision).to_owned());
-            let generated = cache.and_then(|cache| cache.revision(&source));
-            if generated.is_some() {
-                claim.add_readable(url);
-            }
-            let polled = self.watches.read_since(&repository, &source.1, since).await.map(|it| snapshot(&it));
-            delays.extend(poll_delay(polled, |polled| polled.pinned(Polled::name(&source)).as_ref() == generated));
-        }
-        claim.add_owners(self.state, record);
-        Some(creator(key.clone(), first_delay(delays)?, claim))
-    }
-
-    async fn poll(
-        &mut self,
-        (origin, reference): &RefKey,
-        since: Instant,
-        is_evaluated: impl FnOnce(&RefSnapshot<CommitId>) -> bool,
-    ) -> Option<Delay> {
-        let polled = self.watches.read_since(&self.repositories.at(origin), reference, since).await;
-        poll_delay(polled.map(|it| snapshot(&it)), is_evaluated)
-    }
 }
 
 /// Returns the children that a parent has yet to create or change for `target`.
@@ -373,38 +299,14 @@ pub(super) async fn children(
     }
     let Ok(target) = renderer.manifests(&target).await else {
         let key = ObjectKey::application(parent);
-        let spec = state.object(&key).and_then(|record| record.spec()).unwrap_or_default();
-        let mut claim = Claim::of_spec(project_of(&spec), &spec);
-        claim.extend_to_children(state, project_of(&spec));
-        return vec![creator(key, Delay::Stopped, claim)];
+        let claim = state.object(&key).map(|record| Claim::of_application(state, record, &Reach::AnyCluster));
+        return vec![Receiver::creator(key, Delay::Stopped, claim.unwrap_or_default())];
     };
     let applied = match applied {
         Some(applied) => renderer.manifests(&applied).await.unwrap_or_default(),
         None => Vec::new(),
     };
     unsynced_children(state, applications, parent, &applied, &target)
-}
-
-/// Returns the delay that one reference causes. `polled` is `None` until its poll has finished.
-fn poll_delay(
-    polled: Option<RefSnapshot<CommitId>>,
-    is_evaluated: impl FnOnce(&RefSnapshot<CommitId>) -> bool,
-) -> Option<Delay> {
-    match polled {
-        Some(polled) if polled.error.is_some() => Some(Delay::Stopped),
-        Some(polled) => (!is_evaluated(&polled)).then_some(Delay::Evaluating),
-        None => Some(Delay::Evaluating),
-    }
-}
-
-/// Combines the delays of an object's inputs. An evaluation in progress comes first, because more data waits for it.
-fn first_delay(mut delays: Vec<Delay>) -> Option<Delay> {
-    if delays.contains(&Delay::Evaluating) { Some(Delay::Evaluating) } else { delays.pop() }
-}
-
-/// Returns a receiver that may create Applications.
-const fn creator(key: ObjectKey, delay: Delay, claim: Claim) -> Receiver {
-    Receiver { key, delay, reach: Reach::AnyCluster, claim }
 }
 
 /// Returns each cluster of an Application, paired with each of its repositories and namespaces.

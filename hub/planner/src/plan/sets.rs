@@ -324,24 +324,16 @@ impl Planner {
         None
     }
 
-    /// Returns the event that the deletions among `commands` wait for. `changes_others` is whether the same run has yet to
+    /// Returns the event that the deletions of `removed` wait for. `changes_others` is whether the same run has yet to
     /// write other Applications.
     async fn awaited_by_withdrawals(
         &mut self,
         repositories: &Repositories,
         set: &ObjectKey,
-        commands: &[Command],
+        removed: Vec<ObjectKey>,
         changes_others: bool,
         cache: &mut SetCache,
     ) -> Option<Awaited> {
-        let mut removed = Vec::new();
-        for command in commands {
-            if let Command::Withdraw { changes, .. } = command {
-                let deleted = changes.iter().filter(|change| change.body.is_none());
-                let namespace = set.name.namespace.as_str();
-                removed.extend(deleted.map(|it| ObjectKey::new(Kind::Application, namespace, it.name.as_str())));
-            }
-        }
         let (state, earlier) = (self.replica.state(), cache.deleting.take());
         let mut previous_owners = with_descendants(&state, removed.clone());
         if removed.is_empty() || !have_data(&self.renderer, &state, &previous_owners).await {
@@ -358,7 +350,7 @@ impl Planner {
         previous_owners.insert(set.clone());
         let mut search = ReceiverSearch::new(self, &state, repositories, memory.unwrap_or_default());
         let awaited = search.awaited(&previous_owners, &BTreeSet::new(), None, &start).await;
-        let (outdated, memory) = (search.outdated, search.memory);
+        let (memory, outdated) = search.finish();
         self.plan_again(outdated);
         let awaited = awaited.or_else(|| (is_first_search && changes_others).then_some(Awaited::Others))?;
         if start.found.elapsed() < EAGER_WAIT_MAX {

@@ -130,6 +130,11 @@ impl PlanRenderer {
         self.real.bundles.manifests(bundle).await
     }
 
+    /// Returns the renderer for code that only reads stored bundles and reports.
+    pub(crate) fn reader(&self) -> Renderer {
+        self.real.clone()
+    }
+
     pub(crate) const fn stored_content(&self) -> &windlass_hub_state::blobs::Bundles {
         self.real.stored_content()
     }

@@ -20,7 +20,9 @@ use windlass_rollout::{Comparison, KeptFields, ScopeId};
 
 use super::{COLLECTIONS_MAX, COMPARISONS_MAX, Draft, living};
 use crate::{
-    planner::{PlanLimits, Plans, Renders, change_to_propose, cluster_secrets, owners, proceed, sets},
+    planner::{
+        PlanLimits, Plans, Renders, change_to_propose, cluster_secrets, owners, proceed, receivers::Awaited, sets,
+    },
     rollouts::Controller,
 };
 
@@ -28,6 +30,28 @@ use crate::{
 const HUB_SUBJECT: &str = "hub";
 /// The maximum number of passes of the rollout rules. Without new reports, they come to rest after two or three.
 const PASSES_MAX: usize = 4;
+
+/// The Applications that an ApplicationSet deletes together, with the receiver that they wait for.
+pub type SearchedRemovals = BTreeMap<Vec<ObjectKey>, Option<Awaited>>;
+
+/// The result of applying a generator run.
+#[derive(Debug)]
+pub(in crate::change_plan) enum Generation {
+    Stored {
+        /// The Applications that are no longer generated.
+        dropped: BTreeSet<NamespacedName>,
+        delayed: Option<SetDelay>,
+    },
+    /// The receivers of these deletions must be searched for first.
+    Unsearched(Vec<ObjectKey>),
+}
+
+/// A wait of an ApplicationSet, other than that for a rollout or for the approval of its deletions.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::change_plan) enum SetDelay {
+    Receiver,
+    AllChanges,
+}
 
 impl Draft {
     /// Returns a copy of the state on which a freeze or a hold stops the hub's own commands.
@@ -97,21 +121,31 @@ impl Draft {
         self.write(cluster_secrets::plan(&self.state, key, &record, secret, uid))
     }
 
-    /// Applies a generator run as the planner does. Returns the Applications that are no longer generated.
+    /// Applies a generator run as the planner does. `receivers` has the waits of the deletions that have been searched for.
     pub(in crate::change_plan) fn store_generated(
         &mut self,
         key: &ObjectKey,
         spec: &ApplicationSetSpec,
         run: &GeneratorRun,
-    ) -> Result<BTreeSet<NamespacedName>, String> {
-        let mut dropped = BTreeSet::new();
+        receivers: &SearchedRemovals,
+    ) -> Result<Generation, String> {
+        let (mut dropped, mut delayed) = (BTreeSet::new(), None);
         for _ in 0..COMPARISONS_MAX {
             let Some(set) = self.state.object(key).cloned() else { break };
             let (wall, serial) = (self.state.meta().wall, &mut self.serial);
-            let plan = sets::plan(&self.state, (key, &set), &sets::Moves::default(), spec, run, wall, || {
+            let mut plan = sets::plan(&self.state, (key, &set), &sets::Moves::default(), spec, run, wall, || {
                 *serial += 1;
                 format!("planned-{serial}")
             });
+            let removed = plan.removed(key);
+            match receivers.get(&removed) {
+                Some(Some(awaited)) => {
+                    plan.await_receiver((key, &set), run, wall, awaited);
+                    delayed = Some(SetDelay::Receiver);
+                }
+                None if !removed.is_empty() => return Ok(Generation::Unsearched(removed)),
+                _ => delayed = (!plan.is_applied).then_some(SetDelay::AllChanges),
+            }
             let names = plan.dropped.iter().flatten();
             dropped.extend(names.map(|it| NamespacedName::new(key.name.namespace.as_str(), it.name.as_str())));
             let is_complete =
@@ -123,7 +157,7 @@ impl Draft {
                 break;
             }
         }
-        Ok(dropped)
+        Ok(Generation::Stored { dropped, delayed })
     }
 
     /// Stores the targets of Applications, which releases those without a policy.

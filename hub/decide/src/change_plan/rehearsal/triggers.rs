@@ -16,7 +16,10 @@ use windlass_rollout::{Action, Request};
 use super::{Branch, Rehearsal};
 use crate::{
     change_plan::{Finding, ProblemType, living},
-    planner::{Applications, PreparedApplication},
+    planner::{
+        Applications, PreparedApplication,
+        receivers::{Awaited, stored},
+    },
     projects::{effective_spec, windows},
 };
 
@@ -66,14 +69,34 @@ impl Rehearsal {
                     self.woken_data.insert(name.clone());
                 }
             }
-            for key in live.assignments_of(cluster).map(|(name, _)| ObjectKey::application(name)) {
-                if living(state, &key).is_some_and(|it| it.status_flags().has_pending_prune) {
-                    let message = "its prune of data waits for another Application's manifests, and may proceed";
-                    self.findings.push((key, Finding::not_planned(message)));
-                }
-            }
         }
         self.touched.extend(self.woken_data.iter().cloned());
+    }
+
+    /// Returns the ApplicationSets whose deletions wait for a receiver on which the requests have an effect.
+    #[must_use]
+    pub fn sets_with_receivers(&self) -> BTreeSet<ObjectKey> {
+        let is_affected = |awaited: Awaited| match &awaited {
+            Awaited::Sync { parent, .. } if self.touched.contains(parent) => true,
+            _ => {
+                awaited.receiver().is_some_and(|key| key.kind != Kind::Application || self.touched.contains(&key.name))
+            }
+        };
+        let sets = self.state(Branch::Acted).objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting);
+        sets.filter(|(_, set)| Awaited::stored_in(set).is_some_and(is_affected)).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns the Applications whose prunes wait for a receiver, unless they have work anyway.
+    #[must_use]
+    pub fn waiting_prunes(&self) -> Vec<NamespacedName> {
+        let waiting = self.live.objects(Kind::Application, None).filter(|(_, it)| !it.deleting && stored::has_wait(it));
+        waiting.map(|(key, _)| key.name.clone()).filter(|name| !self.woken.contains(name)).collect()
+    }
+
+    /// Records that the requests have ended a wait of an Application's prunes.
+    pub fn wake(&mut self, name: NamespacedName) {
+        self.touched.insert(name.clone());
+        self.woken.insert(name);
     }
 
     /// Returns the ApplicationSets whose result can depend on the `changed` objects.
@@ -96,11 +119,12 @@ impl Rehearsal {
         let edited = changed.iter().filter(|key| key.kind == Kind::Application && self.has_new_spec(key)).cloned();
         let wanted = state.deletions().filter(|(_, it)| it.wanted_by.is_some() && self.woken.contains(&it.object.name));
         for key in edited.chain(wanted.map(|(_, record)| record.object.clone())) {
-            let owner = app_of_apps::owner(state, &key);
-            if owner.kind == Kind::ApplicationSet && living(state, &owner).is_some() {
-                due.insert(owner);
-            }
+            due.insert(app_of_apps::owner(state, &key));
         }
+        // It also creates an Application again that a user has deleted.
+        let written = changed.iter().filter(|key| key.kind == Kind::Application && self.written.contains(key));
+        due.extend(written.filter(|key| living(state, key).is_none()).map(|key| app_of_apps::owner(&self.live, key)));
+        due.retain(|key| key.kind == Kind::ApplicationSet && living(state, key).is_some());
         due
     }
 

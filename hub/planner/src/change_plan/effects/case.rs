@@ -16,6 +16,7 @@ use windlass_protocol::{
     message::{AssignmentPolicy, BundleRef, Operation, ReportedFacts},
     rules::ApplicationRules,
 };
+use windlass_rollout::Version;
 
 use super::Occasion;
 use crate::change_plan::resources::{cascades, is_move};
@@ -134,6 +135,25 @@ impl Case {
             case.add_cluster(live, name, old);
         }
         Some(case)
+    }
+
+    /// Returns the first sync of an Application that replaces the one in `live`, and finds its resources.
+    pub(super) fn of_successor(
+        live: &State,
+        name: &NamespacedName,
+        (version, policy): (&Version, &AssignmentPolicy),
+    ) -> Option<Self> {
+        let occasion = Occasion::Release { version, policy, is_undo: false, by_step: live.is_tracked(name) };
+        let mut case = Self::read(live, live, name, occasion)?;
+        if let Work::Sync(sync) = &mut case.work {
+            (sync.is_repeated, sync.rules) = (false, ApplicationRules::default());
+        }
+        Some(case)
+    }
+
+    /// Returns the same work in a cluster that has none of the resources.
+    pub(super) fn without_cluster(self) -> Self {
+        Self { work: self.work, policy: self.policy, ..Self::default() }
     }
 
     fn add_cluster(&mut self, live: &State, name: &NamespacedName, old: &AssignmentRecord) {

@@ -7,18 +7,18 @@ use windlass_decide::access::Rights;
 use windlass_decide::change_plan::{Branch, ChangedResource, Fate, Rehearsal, ResourceAction, Work};
 use windlass_engine::prepare::prepare;
 use windlass_hub_core::{
-    ObjectKey, State,
+    State,
     app_of_apps::{self, is_hub_object},
 };
 use windlass_hub_state::calendar::CronCalendar;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     manifest::ResourceKey,
-    resource::KINDS,
 };
 use windlass_protocol::message::tracking_name;
 
 use super::{effects_of, renders::ActionRenderer};
+use crate::change_plan::effects::hub_key;
 
 /// The work of each parent that has been applied.
 #[derive(Default)]
@@ -34,7 +34,8 @@ impl FollowedParents {
             |name: &NamespacedName| state.assignment(name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
         for fate in rehearsal.fates(&CronCalendar, is_parent) {
             // The deletion of a parent takes its children along in another way.
-            let is_sync = !matches!(fate.work, Work::None | Work::Deletion { .. } | Work::Settling(_));
+            let is_sync =
+                !matches!(fate.work, Work::None | Work::Deletion { .. } | Work::Return { .. } | Work::Settling(_));
             if is_sync && self.0.insert(fate.name.clone(), fate.work.clone()).as_ref() != Some(&fate.work) {
                 Box::pin(sync(rehearsal, renderer, &fate)).await;
             }
@@ -53,10 +54,7 @@ async fn sync(rehearsal: &mut Rehearsal, renderer: &ActionRenderer, fate: &Fate)
     let (mut resources, is_pruned) = (effects.resources.to_vec(), |it: &ChangedResource| it.action.is_deletion());
     resources.sort_by_key(is_pruned);
     for ChangedResource { key: resource, action, .. } in &resources {
-        let Some(info) = KINDS.iter().find(|it| it.group == resource.group && it.name == resource.kind) else {
-            continue;
-        };
-        let key = ObjectKey::new(info.kind, resource.namespace.as_str(), resource.name.as_str());
+        let Some(key) = hub_key(resource) else { continue };
         match (action, &fate.delay) {
             (ResourceAction::Delete, None) => rehearsal.prune_child::<Rights>(parent, &key),
             (ResourceAction::Delete, Some(delay)) => rehearsal.await_deletion(&key, delay),

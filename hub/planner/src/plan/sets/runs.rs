@@ -368,10 +368,10 @@ impl Planner {
         seen: &mut SetCache,
     ) -> StepWork {
         let SetChanges { key, set, run, plan, wall, is_awaiting, .. } = &mut *changes;
-        let awaited = self.awaited_by_withdrawals(repositories, key, &plan.first, !plan.writes.is_empty(), seen).await;
+        let (removed, changes_others) = (plan.removed(key), !plan.writes.is_empty());
+        let awaited = self.awaited_by_withdrawals(repositories, key, removed, changes_others, seen).await;
         if let Some(awaited) = &awaited {
-            plan.first.retain(|command| !matches!(command, Command::Withdraw { .. }));
-            plan.report = sets::report_awaited_receiver((key, set), run, *wall, awaited);
+            plan.await_receiver((key, set), run, *wall, awaited);
             *is_awaiting = true;
         }
         let replica = self.replica.clone();
