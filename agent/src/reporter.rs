@@ -26,7 +26,7 @@ use windlass_model::{
 };
 use windlass_protocol::{
     clock::ClockOffset,
-    message::{AssignmentReceipt, CHUNK_BYTES, RECEIPT_MESSAGE_MAX, Receipt, ReceiptUpload},
+    message::{AssignmentReceipt, CHUNK_BYTES, LongMessage, RECEIPT_MESSAGE_MAX, Receipt, ReceiptUpload},
 };
 
 use self::deltas::SentDetails;
@@ -93,6 +93,10 @@ struct Entry {
     detail_at: Option<Millis>,
     /// The digest of the resources' health in that detailed status.
     resource_health: Option<Digest>,
+    /// The health of the existing resources in that detailed status, if some are missing.
+    health_of_existing: Option<HealthStatus>,
+    /// The shortened operation message that this detailed status completes.
+    short_message: Option<String>,
     /// Whether the last offered status had the condition `SyncPending`.
     is_pending: bool,
     /// The message of the condition `RolledBackAtSite` in the last offered status.
@@ -186,12 +190,13 @@ impl Reporter {
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
         let reported = entry.told().filter(|_| !view.ended.is_empty()).cloned();
+        let known_health = entry.health_of_existing;
         for ended in view.ended.iter().filter(|ended| view.operation.as_ref() != Some(ended)) {
             // The user who requested this operation is waiting for its result, even if another operation has started
             // since.
             let mut told = view.clone();
             told.show_ended(ended.clone(), reported.as_ref());
-            self.push(told.receipt(now, None), None);
+            self.push(told.receipt(now, None).with_health_of_existing(known_health), None);
             // The current status must follow, even if it has not changed.
             self.assignments.entry(view.application.clone()).or_default().told = None;
         }
@@ -201,7 +206,11 @@ impl Reporter {
         entry.is_pending = is_pending(view);
         entry.site_rollback = site_rollback(view).map(str::to_owned);
         let digest = detail.as_ref().map_or(entry.detail, |(digest, _)| Some(*digest));
-        let mut receipt = view.receipt(now, digest);
+        if detail.is_some() {
+            entry.health_of_existing = view.resources.health_of_existing();
+            entry.short_message = view.long_message().map(|long| long.short);
+        }
+        let mut receipt = view.receipt(now, digest).with_health_of_existing(entry.health_of_existing);
         let unheard = entry.waiting.and_then(|seq| self.waiting.get(&seq)).map(|waiting| &waiting.receipt);
         if let Some(unheard) = unheard.filter(|it| it.assignment().is_some_and(|it| it.uid == view.uid)) {
             receipt.inherit_worst(unheard);
@@ -374,8 +383,11 @@ impl Reporter {
             operation.phase.is_final()
                 && told.is_none_or(|told| !told.phase.is_final() || told.started_at != operation.started_at)
         });
-        // Send the first failure immediately too, so that its message is visible during the retries.
-        let retried = view.is_retrying && entry.and_then(|entry| entry.retrying) != retrying(view);
+        // Send the first failure immediately too, so that its message is visible during the retries. Each further attempt
+        // changes the message, and the hub can complete only the one that the detailed status names.
+        let is_cut = |long: LongMessage| entry.and_then(|entry| entry.short_message.as_ref()) != Some(&long.short);
+        let retried = view.is_retrying
+            && (entry.and_then(|entry| entry.retrying) != retrying(view) || view.long_message().is_some_and(is_cut));
         // The per-resource details must not contradict a new sync or health status.
         let told = entry.and_then(Entry::told);
         let judged = told.is_some_and(|told| told.health != view.health || told.sync != view.sync);

@@ -13,7 +13,7 @@ const OPTION: &str = "windlass.io/retry=";
 pub struct OperationRetry {
     /// The retry limit and backoff.
     pub policy: RetryPolicy,
-    /// Whether each retry uses the latest released bundle (`retry.refresh`).
+    /// Whether each retry uses the latest released bundle of the same sources (`retry.refresh`).
     #[serde(default)]
     pub refresh: bool,
 }

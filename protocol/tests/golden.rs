@@ -124,6 +124,7 @@ fn receipt() -> Receipt {
         }),
         detail: Some(Digest([4; 32])),
         observed_at: Millis(2_000),
+        health_of_existing: None,
     })
 }
 

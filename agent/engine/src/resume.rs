@@ -410,6 +410,9 @@ pub struct RunningPoint {
     /// The reason why the operation must stop early, if it must.
     #[serde(default)]
     pub stop: Option<StopReason>,
+    /// The hash of the Application's sources when the operation started, or `None` if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parameters: Option<u64>,
     /// The time of day at which the operation is terminated. It is fixed at the start, so that neither an upgrade nor a new
     /// timeout interrupts a running hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]

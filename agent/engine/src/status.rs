@@ -152,6 +152,7 @@ impl StatusView {
                 .map(|operation| OperationReport { message: truncate_message(&operation.message), ..operation }),
             detail,
             observed_at,
+            health_of_existing: None,
         };
         Receipt::of(receipt, release)
     }

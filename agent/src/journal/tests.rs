@@ -37,6 +37,7 @@ fn status(ordinal: u64, health: HealthStatus, started_at: u64) -> Receipt {
         operation: Some(operation),
         detail: None,
         observed_at: Millis(0),
+        health_of_existing: None,
     })
 }
 

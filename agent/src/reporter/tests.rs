@@ -311,3 +311,31 @@ fn a_receipt_is_stamped_when_sent_by_the_clock_under_which_it_was_made() {
     let Some(ReceiptUpload::Receipts { receipts }) = uploads.last() else { panic!("{uploads:?}") };
     assert_eq!(receipts[0].1.assignment().unwrap().observed_at, Millis(59_000));
 }
+
+#[test]
+fn each_shortened_message_of_a_retried_sync_has_its_detail() {
+    let mut reporter = reporter();
+    for (time, attempt, expected) in [(1, 1, 1), (2, 2, 1), (3, 2, 0), (4, 3, 1)] {
+        let mut view = with_operation(&time.to_string(), Some(OperationPhase::Running), attempt);
+        view.operation.as_mut().unwrap().message = format!("{}Retrying attempt #{attempt}", "error ".repeat(50));
+        reporter.offer(&view, Millis(time));
+        assert_eq!(details(&mut reporter), expected, "at {time}");
+        reporter.take_all();
+    }
+}
+
+#[test]
+fn a_report_has_the_health_of_the_existing_resources_in_its_detail() {
+    let line = |status, health| ResourceStatus { status, health: Some(Health::new(health, "")), ..Default::default() };
+    let mut reporter = reporter();
+    let mut offer = |health, existing: Option<HealthStatus>, time| {
+        let mut view = view(health);
+        view.resources.push(line(SyncStatus::OutOfSync, HealthStatus::Missing));
+        view.resources.extend(existing.map(|health| line(SyncStatus::Synced, health)));
+        reporter.offer(&view, Millis::from_secs(time));
+        reporter.take_all().pop().unwrap().0.assignment().unwrap().health_of_existing
+    };
+    assert_eq!(offer(HealthStatus::Missing, None, 0), None);
+    assert_eq!(offer(HealthStatus::Missing, Some(HealthStatus::Progressing), 60), Some(HealthStatus::Progressing));
+    assert_eq!(offer(HealthStatus::Unknown, Some(HealthStatus::Progressing), 120), None);
+}

@@ -116,6 +116,7 @@ fn about_others(state: &State, dice: u64, skip: u64) -> Vec<Receipt> {
                     operation: None,
                     detail: None,
                     observed_at: Millis(0),
+                    health_of_existing: None,
                 })
             })
             .collect(),

@@ -233,16 +233,16 @@ pub fn is_awaited(state: &State, awaited: AwaitedChildren, name: &NamespacedName
 #[must_use]
 pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) -> Health {
     let value = record.value();
-    let status = ApplicationStatus::of(&value);
-    let shown = Health::new(status.health().status().unwrap_or(HealthStatus::Progressing), status.health().message());
+    let (status, inputs) = (ApplicationStatus::of(&value), state.status_inputs(name, &record.uid));
+    let health = inputs.health_of_existing().map_or_else(|| status.health().status(), |_| Some(HealthStatus::Missing));
+    let shown = Health::new(health.unwrap_or(HealthStatus::Progressing), status.health().message());
     let waits = |why: String| Health::new(HealthStatus::Progressing, why);
     let Some(assignment) = state.assignment(name).filter(|assignment| assignment.uid == record.uid) else {
         let problem = status.conditions_json().first().and_then(|condition| condition.get("message")?.as_str());
         return waits(problem.unwrap_or("waiting for the hub to process the Application").to_owned());
     };
     let Ok(spec) = parse::<ApplicationSpec>("spec", value.get("spec").unwrap_or(&Value::Null)) else { return shown };
-    let spec = spec.value;
-    let by_hub = assignment.cluster == CLUSTER;
+    let (spec, by_hub) = (spec.value, assignment.cluster == CLUSTER);
     let is_planned = parameters(state, &spec, by_hub) == Some(state.requested_parameters(name, assignment))
         && spec.destination.namespace == assignment.namespace;
     if !is_planned || assignment.target.is_none() {

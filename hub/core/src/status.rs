@@ -74,7 +74,7 @@ pub(crate) fn basis(standing: &StatusInputs<'_>) -> ApplicationBasis {
         revision: standing.revision().map(Box::from),
         is_failing: standing.is_failing(),
         is_assigned: standing.assignment.is_some(),
-        health: standing.health(),
+        health: standing.health_of_existing().unwrap_or_else(|| standing.health()),
         message: standing.message().into(),
     }
 }

@@ -103,10 +103,10 @@ impl<'a> StatusInputs<'a> {
         self.summary().health()
     }
 
-    /// Returns the time of the last contact with the Application's agent, if that is unreachable.
+    /// Returns the health that users see if only some resources are missing. Gates must treat it as Missing.
     #[must_use]
-    pub const fn unreachable_since(&self) -> Option<Millis> {
-        self.unreachable_since
+    pub fn health_of_existing(&self) -> Option<HealthStatus> {
+        self.assignment?.receipt.as_ref()?.health_of_existing.filter(|_| self.health() == HealthStatus::Missing)
     }
 
     /// Returns the health message, or an empty string if there is none.

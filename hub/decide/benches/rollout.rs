@@ -241,6 +241,7 @@ impl Fleet {
                 operation: None,
                 detail: None,
                 observed_at: Millis(0),
+                health_of_existing: None,
             };
             let (cluster, incarnation) = (uid(member), Incarnation(1));
             Some(ReceiptBatch { cluster, incarnation, up_to, receipts: vec![Receipt::V1(receipt)] })

@@ -25,7 +25,7 @@ use windlass_model::{
     ids::{Incarnation, NamespacedName},
     manifest::{OWNER_LABEL, ResourceKey},
     resource::{KINDS, Kind},
-    status::SyncStatus,
+    status::{HealthStatus, SyncStatus},
 };
 
 use super::part;
@@ -104,7 +104,10 @@ pub(super) fn live(sealer: &Sealer, state: &State, key: &ObjectKey) -> Option<Li
         Kind::Application => {
             let health = app_of_apps::readiness(state, &key.name, record);
             let own = ApplicationStatus::of(&object).health();
-            is_unready = own.status() != Some(health.status);
+            // The stored health of a child with some missing resources is that of the others.
+            let missing =
+                state.status_inputs(&key.name, &record.uid).health_of_existing().map(|_| HealthStatus::Missing);
+            is_unready = missing.or_else(|| own.status()) != Some(health.status);
             let is_outdated = is_unready || own.message() != health.message;
             let is_unknown = is_outdated || ApplicationStatus::of(&object).sync().status() != Some(SyncStatus::Synced);
             if is_unknown && blockers::is_stalled(state, &key.name, record) {

@@ -488,7 +488,8 @@ impl ParentSync {
         if detail != Some(digest) {
             self.report_at = Some(due.max(now.plus(DETAIL_EVERY)));
         }
-        let receipt = view.receipt(self.clock_offset.apply(now), detail);
+        let existing = view.resources.health_of_existing();
+        let receipt = view.receipt(self.clock_offset.apply(now), detail).with_health_of_existing(existing);
         // Only a committed report clears a finished operation, which would otherwise hide the awaited one.
         let is_due = self.awaits_report
             || self.last_sent.as_ref().is_none_or(|last_sent| receipt.needs_sending_after(last_sent));

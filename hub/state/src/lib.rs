@@ -53,6 +53,7 @@ pub mod membership;
 #[allow(dead_code, reason = "shared with the tests of another crate")]
 mod peer_fixture;
 pub mod peer_requests;
+mod recent_writes;
 pub mod replica;
 pub mod repositories;
 pub mod sealing;

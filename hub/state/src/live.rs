@@ -15,8 +15,9 @@ use std::{
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, watch};
 use windlass_decide::access::Policy;
+use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    Command, Effect, Envelope, Rejection, Reply, State,
+    Change, Command, Effect, Envelope, Rejection, Reply, State,
     command::ENVELOPE_BYTES_MAX,
     snapshot::{self, SnapshotError},
 };
@@ -30,6 +31,7 @@ use windlass_raft::{Replicated, RestoreError, SnapshotSource};
 use crate::{
     activity::{Activity, Input},
     events::EventRing,
+    recent_writes::RecentWrites,
 };
 
 /// Number of applied commands between comparisons of the hubs' state hashes. It must be the same on every hub, so that
@@ -48,6 +50,7 @@ pub struct LiveState {
     /// It has no lock, because a reader with a low CPU priority could otherwise delay Raft and all other readers.
     state: ArcSwap<State>,
     events: Mutex<EventRing>,
+    recent_writes: Mutex<RecentWrites>,
     effects: broadcast::Sender<Arc<Vec<Effect>>>,
     revision: watch::Sender<StateRevision>,
     activity: watch::Sender<Activity>,
@@ -69,6 +72,7 @@ impl Default for LiveState {
         Self {
             state: ArcSwap::default(),
             events: Mutex::default(),
+            recent_writes: Mutex::default(),
             effects: broadcast::channel(EFFECTS_BEHIND_MAX).0,
             revision: watch::channel(StateRevision::ZERO).0,
             activity: watch::Sender::new(Activity::new()),
@@ -155,6 +159,12 @@ impl LiveState {
         read(&self.events.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Returns the writes whose Events the leader may not have stored yet, each with its time of day, oldest first.
+    #[must_use]
+    pub fn recent_writes(&self, now: Millis) -> Vec<(Millis, Change)> {
+        self.recent_writes.lock().unwrap_or_else(PoisonError::into_inner).list(now)
+    }
+
     fn publish(&self, state: State, effects: Vec<Effect>) {
         let revision = state.meta().revision;
         let (mut changed, mut concerns_all) = (BTreeSet::new(), false);
@@ -203,6 +213,8 @@ impl Replicated for LiveState {
                 let input = Input::of(matches!(envelope.command, Command::Tick { .. }), &applied.effects);
                 let changes = applied.effects.iter().filter(|effect| matches!(effect, Effect::Object(_))).count();
                 self.changes_since_snapshot.fetch_add(u64::try_from(changes).unwrap_or_default(), Ordering::Relaxed);
+                let recent_writes = self.recent_writes.lock();
+                recent_writes.unwrap_or_else(PoisonError::into_inner).record(&applied.effects, envelope.proposed_at);
                 self.publish(state, applied.effects);
                 self.activity.send_modify(|activity| activity.record(input));
                 if compare {

@@ -1,6 +1,7 @@
 //! Keeps the values of Secrets out of displayed objects and error messages.
 //!
-//! Every mask has the same length. A mask reveals at most that a desired value differs from the live value of the same key.
+//! No mask depends on the length of its value. A mask reveals at most that a desired value differs from the live value of the
+//! same key. Masks are valid Base64, because the `argocd` CLI decodes them.
 
 mod decrypted;
 
@@ -19,7 +20,7 @@ use crate::{
 /// The replacement for a secret value.
 pub const MASK: &str = "++++++++";
 /// The replacement for a desired value that would overwrite a different live value.
-pub const CHANGED_MASK: &str = "********";
+pub const CHANGED_MASK: &str = "++++++++++++";
 /// The key of `argocd-cm` that lists the annotations of Secrets whose values are secret too.
 pub const MASKED_ANNOTATIONS_KEY: &str = "resource.sensitive.mask.annotations";
 

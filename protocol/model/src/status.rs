@@ -2,6 +2,7 @@
 
 pub mod blocker;
 pub mod conditions;
+pub mod existing;
 
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeStruct as _};
 

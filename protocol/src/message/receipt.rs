@@ -62,6 +62,15 @@ impl Receipt {
         }
     }
 
+    /// Sets [`AssignmentReceipt::health_of_existing`] if the report's health is Missing.
+    #[must_use]
+    pub fn with_health_of_existing(mut self, health: Option<HealthStatus>) -> Self {
+        if let Self::V1(receipt) | Self::V2(receipt, _) = &mut self {
+            receipt.health_of_existing = health.filter(|_| receipt.health == HealthStatus::Missing);
+        }
+        self
+    }
+
     /// Carries over the worst health from `unheard`, an unacknowledged report that this one replaces, so that the hub
     /// still learns of a brief failure.
     pub fn inherit_worst(&mut self, unheard: &Self) {
@@ -143,6 +152,10 @@ pub struct AssignmentReceipt {
     /// The time at which the report was sent, on the same clock as the times in `operation`, or zero if unknown. Older
     /// agents use the time at which they created it.
     pub observed_at: Millis,
+    /// The health that users see while `health` is Missing, if `detail` lists some resources that exist. Agents of 0.4.0
+    /// report none.
+    #[serde(default, skip_serializing_if = "added::is_default", with = "added")]
+    pub health_of_existing: Option<HealthStatus>,
 }
 
 /// An Application's health in a rollout. It excludes resources that were already unhealthy or that their manifests

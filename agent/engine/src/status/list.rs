@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use windlass_model::{
     ids::Digest,
     manifest::ResourceKey,
-    status::{ResourceStatus, SyncStatus},
+    status::{HealthStatus, ResourceStatus, SyncStatus, existing::health_of_existing},
 };
 use windlass_protocol::message::SyncResultResource;
 
@@ -282,6 +282,15 @@ impl ResourceList<ResourceStatus> {
             }
         }
         Digest::of(text.as_bytes())
+    }
+
+    /// Returns the result of [`health_of_existing`] without building the entries.
+    #[must_use]
+    pub fn health_of_existing(&self) -> Option<HealthStatus> {
+        let entries = self.compact.iter().flat_map(|it| &it.entries);
+        // The entries that report nothing all have the same effect.
+        let plain = entries.clone().find(|entry| entry.as_full().is_none()).map(ListEntry::expand);
+        health_of_existing(entries.filter_map(ListEntry::as_full).chain(&plain).chain(&self.changed))
     }
 }
 

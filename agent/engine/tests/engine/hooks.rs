@@ -1,13 +1,19 @@
 //! Tests of running hooks during newer revisions, rollbacks and terminations, and of their cleanup.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
+use windlass_engine::{Environment, Extension};
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
     resource::APPLY_ONLY_OPTION,
-    status::{HealthStatus, OperationPhase, SyncStatus},
+    status::{Health, HealthStatus, OperationPhase, SyncStatus},
 };
-use windlass_protocol::message::{BundleRef, RetryPolicy};
+use windlass_protocol::{
+    message::{BundleRef, RetryPolicy},
+    retry::OperationRetry,
+};
 
 use crate::driver::*;
 
@@ -351,5 +357,64 @@ fn a_demanded_sync_runs_its_hooks_once_and_is_applied_only_afterwards() {
         assert_eq!((driver.status().applied, driver.count("apply batch/Job default/migrate")), (Some(bundle), attempt));
         driver.assignment.policy.parameters += 1;
         driver.assign();
+    }
+}
+
+#[test]
+fn a_hook_without_a_health_message_reports_its_creation() {
+    let mut driver = slow();
+    driver.release(&[hook("migrate", "PreSync", "ok")]);
+    for (duration, phase) in [(SECOND, "Running"), (MINUTE, "Succeeded")] {
+        driver.run(duration);
+        let result = driver.status().sync_result[0].clone();
+        assert_eq!((result.hook_phase.as_str(), result.message.as_str()), (phase, "job.batch/migrate created"));
+    }
+}
+
+/// A health check that waits until a Job is deleted.
+#[derive(Debug)]
+struct AwaitsDeletion;
+
+impl Extension for AwaitsDeletion {
+    fn health(&self, live: &Value) -> Option<Health> {
+        let is_deleted = live["metadata"]["deletionTimestamp"].is_string();
+        let status = if is_deleted { HealthStatus::Healthy } else { HealthStatus::Progressing };
+        (live["kind"] == "Job").then(|| Health::new(status, ""))
+    }
+
+    fn paths(&self, _: &str, _: &Value) -> Result<Vec<String>, String> {
+        Ok(Vec::new())
+    }
+}
+
+#[test]
+fn a_custom_health_check_can_accept_the_deletion_of_a_hook() {
+    let mut driver = slow();
+    let extension = Arc::new(AwaitsDeletion);
+    driver.reconciler.handle_environment(Arc::new(Environment { extension, ..Environment::default() }));
+    driver.release(&[hook("migrate", "PreSync", "ok"), config("a", "1")]);
+    driver.run(MINUTE);
+    assert_eq!(driver.phase().0, OperationPhase::Running);
+    let key = ResourceKey::of(driver.live("Job", "migrate").unwrap());
+    driver.cluster.delete(&key, None, windlass_engine::Propagation::Background).unwrap();
+    driver.run(MINUTE);
+    assert_eq!(driver.phase().0, OperationPhase::Succeeded, "{:?}", driver.phase());
+    assert!(driver.live("Job", "migrate").is_none() && driver.live("ConfigMap", "a").is_some());
+}
+
+#[test]
+fn a_retry_with_refresh_takes_a_new_revision_but_not_new_sources() {
+    for (parameters, is_deployed) in [(0, true), (1, false)] {
+        let mut driver = Driver::new(None);
+        driver.assignment.policy.parameters = 0;
+        driver.release(&[hook("migrate", "PreSync", "bad"), config("a", "1")]);
+        let policy = RetryPolicy { limit: 5, initial: MINUTE, max: MINUTE, ..RetryPolicy::default() };
+        driver.sync(|operation| operation.sync_options.push(OperationRetry { policy, refresh: true }.to_option()));
+        driver.run(Millis(10_000));
+        driver.assignment.policy.parameters = parameters;
+        driver.release(&[config("b", "1")]);
+        driver.run(Millis(90_000));
+        assert!(driver.status().operation.unwrap().retries > 0);
+        assert_eq!(driver.live("ConfigMap", "b").is_some(), is_deployed, "{:?}", driver.phase());
     }
 }

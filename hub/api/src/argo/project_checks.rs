@@ -7,7 +7,10 @@ use windlass_decide::{
     access::Resource,
     projects::{ClusterEntry, Destinations, GlobalProjects, ProjectRule, check_application, without_password},
 };
-use windlass_formats::json;
+use windlass_formats::{
+    glob::{Dialect, Glob},
+    json,
+};
 use windlass_hub_core::State;
 use windlass_hub_state::calendar;
 use windlass_model::{
@@ -91,6 +94,7 @@ fn problems(project: &Value, moment: Moment<'_>) -> Vec<String> {
         format!("the service account for '{}/{}'", json::text(it, &["server"]), json::text(it, &["namespace"]))
     });
     found.extend(duplicates(destinations.chain(accounts)));
+    found.extend(spec.destination_service_accounts.iter().flat_map(|entry| service_account_problems(entry)));
     found
         .extend(duplicates(spec.source_repos.iter().map(|it| format!("source repository '{}'", without_password(it)))));
     found.extend(duplicates(spec.source_namespaces.iter().map(|it| format!("source namespace '{it}'"))));
@@ -104,6 +108,25 @@ fn problems(project: &Value, moment: Moment<'_>) -> Vec<String> {
 fn duplicates(descriptions: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     descriptions.filter(|it| !seen.insert(it.clone())).map(|it| format!("{it} already exists")).collect()
+}
+
+/// Returns the problems of an entry of `destinationServiceAccounts`. Unlike a destination, it cannot be negated.
+fn service_account_problems(entry: &Value) -> Vec<String> {
+    let mut found = Vec::new();
+    for field in ["server", "namespace"] {
+        let pattern = json::text(entry, &[field]);
+        let reason = if pattern.contains('!') {
+            Some("an entry of destinationServiceAccounts cannot be negated".to_owned())
+        } else {
+            Glob::new(pattern, Dialect::Text).err().map(|error| error.to_string())
+        };
+        found.extend(reason.map(|reason| format!("{field} has an invalid format, '{pattern}': {reason}")));
+    }
+    let account = json::text(entry, &["defaultServiceAccount"]);
+    if account.trim().is_empty() || account.contains(['!', '*', '[', ']', '{', '}', '\\', '/']) {
+        found.push(format!("defaultServiceAccount has an invalid format, '{account}': use NAME or NAMESPACE:NAME"));
+    }
+    found
 }
 
 fn role_problems(project: &str, role: &Value) -> Vec<String> {

@@ -5,10 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 use windlass_decide::{
     access::check_hub_object,
-    agents::{
-        report_facts::health_of_existing,
-        rules::redaction::{self, Corrections},
-    },
+    agents::rules::redaction::{self, Corrections},
 };
 use windlass_formats::json::{self, RawFragment};
 use windlass_hub_core::{
@@ -26,6 +23,7 @@ use windlass_model::{
     status::{
         Condition, HealthStatus, ResourceStatus, SyncStatus,
         blocker::{Blocker, reported_conditions},
+        existing::health_of_existing,
     },
 };
 use windlass_protocol::message;
@@ -76,7 +74,8 @@ impl<'a> Detail<'a> {
         self.sync_result.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
     }
 
-    /// Returns the health that users see in place of a stored Missing, or `None` if they see Missing.
+    /// Returns the health that users see in place of a stored Missing, or `None` if they see Missing. The stored status
+    /// already has this health, unless the report is from an agent of 0.4.0.
     pub(super) fn health_of_existing(&self) -> Option<HealthStatus> {
         health_of_existing(&serde_json::from_str::<Vec<ResourceStatus>>(self.resources?.get()).ok()?)
     }

@@ -108,6 +108,7 @@ impl ApiServer {
         let selector = self.selector(request, target.kind, &state)?;
         let (kind, namespace) = (target.kind, target.namespace.clone());
         let now = self.context.replica.time_of_day();
+        let recent = (kind == Kind::Event).then(|| self.context.replica.live().recent_writes(now));
         let (selector, page, derived) = {
             let (state, namespace) = (Arc::clone(&state), namespace.clone());
             off_thread(move || {
@@ -118,7 +119,7 @@ impl ApiServer {
                     page: &page,
                     limit: paging.limit,
                 };
-                let derived = if kind == Kind::Event { events.derived(&state, now) } else { Vec::new() };
+                let derived = recent.map(|recent| events.derived(&state, &recent, now)).unwrap_or_default();
                 Ok((selector, page, derived))
             })
             .await?

@@ -5,6 +5,7 @@
 //! gateway uses the same functions.
 
 mod access;
+mod deletion;
 mod edit;
 mod hub_objects;
 pub(crate) mod prediction;
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
-use windlass_decide::status::event_objects::derive_events;
+use windlass_decide::status::event_objects::unstored_events;
 use windlass_formats::{
     json,
     log_text::{LogFilter, Matching},
@@ -29,7 +30,10 @@ use windlass_model::{
 use windlass_protocol::ask::{ActionOffer, AskError, AskFailure, AskRequest, LogLine, LogQuery, ObjectChange};
 
 use self::{access::AgentResponse, records::LINES_MAX};
-use super::tree::tree;
+use super::{
+    forecasts::HandlerEffect,
+    tree::{tree, with_unlisted_kinds},
+};
 use crate::{
     kubernetes::{query::Query, read::blocking},
     server::{
@@ -217,6 +221,7 @@ impl ApiServer {
         let application = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?.uid.clone();
         let namespace = namespace.to_owned();
         let (name, now) = (name.to_owned(), self.context.replica.time_of_day());
+        let recent = self.context.replica.live().recent_writes(now);
         blocking(Kind::Application, move || {
             let events = state.objects(Kind::Event, Some(&namespace)).map(|(_, record)| record.value());
             let about = |event: &Value| {
@@ -224,7 +229,7 @@ impl ApiServer {
                 let uid = text("uid");
                 text("kind") == "Application" && text("name") == name && (uid.is_empty() || uid == application)
             };
-            Ok(events.filter(about).chain(derive_events(&state, &key, now)).take(LINES_MAX).collect())
+            Ok(events.chain(unstored_events(&state, &recent, Some(&key), now)).filter(about).take(LINES_MAX).collect())
         })
         .await
     }
@@ -330,6 +335,12 @@ impl ApiServer {
     ) -> Result<(), ApiError> {
         require_kind_and_name(&object)?;
         refuse_masked_urls(&object, &change)?;
+        if let (Some(log), &ObjectChange::Delete { orphan, force }) = (api_request.rehearsal(), &change) {
+            let application = NamespacedName::new(namespace, name);
+            let deletion = self.forecast_live_deletion(api_request, application, object, (orphan, force));
+            log.add(HandlerEffect::LiveDeletion(Box::pin(deletion).await?));
+            return Ok(());
+        }
         tracing::info!(
             subject = api_request.subject,
             application = %NamespacedName::new(namespace, name),
@@ -350,18 +361,18 @@ impl ApiServer {
         name: &str,
     ) -> Result<Value, ApiError> {
         let any = ResourceKey::default();
-        let owned =
+        let (owned, unlisted) =
             match self.request_from_agent(api_request, namespace, name, &any, |of| AskRequest::Tree { of }).await {
                 Ok(response) => response.tree().await.unwrap_or_default(),
                 // Without the agent, the tree still shows the resources from its last status report.
-                Err(_) => Vec::new(),
+                Err(_) => (Vec::new(), Vec::new()),
             };
         let (state, _) = self.read_state(None).await?;
         let view = self.view_of(api_request, state);
         let key = ObjectKey::new(Kind::Application, namespace, name);
         blocking(Kind::Application, move || {
             let record = view.state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
-            Ok(tree(&view, &view.value(&key, record)?, owned))
+            Ok(with_unlisted_kinds(tree(&view, &view.value(&key, record)?, owned), &unlisted))
         })
         .await
     }

@@ -62,3 +62,36 @@ async fn an_application_without_a_project_is_shown_in_the_default_project() {
     assert_eq!(rest(&hub, "GET", "applications", &Value::Null).await.body["items"][0]["spec"]["project"], "default");
     assert_eq!(hub.get(&format!("{APPLICATIONS}/web")).await.body["spec"].get("project"), None);
 }
+
+#[tokio::test]
+async fn a_project_with_an_invalid_service_account_entry_is_refused() {
+    let hub = Hub::start().await;
+    for (server, namespace, account, code) in [
+        ("!production", "web", "deployer", 400),
+        ("*", "!kube-system", "deployer", 400),
+        ("*", "[[web*", "deployer", 400),
+        ("*", "web", " ", 400),
+        ("*", "web", "bank/deployer", 400),
+        ("*", "team-*", "bank:deployer", 200),
+    ] {
+        let entry = json!({"server": server, "namespace": namespace, "defaultServiceAccount": account});
+        let project = json!({"metadata": {"name": "shop"}, "spec": {"destinationServiceAccounts": [entry]}});
+        let response = rest(&hub, "POST", "projects", &json!({"project": project})).await;
+        assert_eq!(response.code, code, "{entry}: {}", response.body);
+        assert_eq!(response.body.to_string().contains("has an invalid format"), code == 400, "{}", response.body);
+    }
+}
+
+#[tokio::test]
+async fn the_local_cluster_is_named_once_without_upsert() {
+    let (hub, server) = (Hub::start().await, "https://kubernetes.default.svc");
+    let stored = json!({"metadata": {"name": "in-cluster"}, "spec": {"servers": [server]}});
+    hub.create("/apis/windlass.io/v1alpha1/clusters", &stored).await;
+    for (name, project, code) in [("local", "shop", 400), ("local", "", 200), ("local", "", 200), ("other", "", 400)] {
+        let wanted = json!({"server": server, "name": name, "project": project, "labels": {"ring": "0"}});
+        let response = rest(&hub, "POST", "clusters", &wanted).await;
+        assert_eq!(response.code, code, "{wanted}: {}", response.body);
+    }
+    let cluster = rest(&hub, "GET", "clusters/local?id.type=name", &Value::Null).await.body;
+    assert_eq!((&cluster["server"], &cluster["labels"]), (&json!(server), &json!({"ring": "0"})));
+}

@@ -186,7 +186,7 @@ async fn the_diff_is_grouped_and_masked() {
     assert_eq!((groups.len(), groups[0]["applications"].as_array().unwrap().len()), (1, 2), "{answer:?}");
     let secret = &groups[0]["resources"][0];
     assert_eq!(secret["kind"], "Secret");
-    assert_eq!([&secret["before"]["data"]["a"], &secret["after"]["data"]["a"]], ["++++++++", "********"]);
+    assert_eq!([&secret["before"]["data"]["a"], &secret["after"]["data"]["a"]], ["++++++++", "++++++++++++"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

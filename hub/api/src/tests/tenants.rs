@@ -11,6 +11,7 @@ mod passwords;
 mod prunes;
 mod records;
 mod recovery;
+mod repetitions;
 mod reused_names;
 mod visibility;
 

@@ -95,6 +95,14 @@ impl<'a> Link<'a> {
                 "a Cluster with the name in this Secret already exists and was not created from a Secret. Edit \
                      that Cluster instead",
             ),
+            Some(_)
+                if secret.server.trim_end_matches('/') == IN_CLUSTER_SERVER && secret_of(state, record).is_some() =>
+            {
+                Self::Inactive(
+                    "another cluster Secret already describes the local cluster, which is one Cluster under any name. \
+                     Move the labels to that Secret, and delete this one",
+                )
+            }
             Some(_) if secret_of(state, record).is_some() => {
                 Self::Inactive("another cluster Secret already defines a Cluster with the same name")
             }

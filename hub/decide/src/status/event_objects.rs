@@ -1,13 +1,14 @@
 //! Builds `core/v1` Event objects: those that the leader stores, and those that are derived when they are read.
 //!
 //! The routine Events of a change to many Applications are not stored. An Application's status has their facts, so
-//! [`derive_events`] restores them for a client that asks about that Application.
+//! [`unstored_events`] restores them for a client that asks about that Application. It also adds the Events that wait for the
+//! leader's next write, so that a client finds the Event of its own request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_core::{Change, ObjectKey, State};
 use windlass_model::{
     ids::{Digest, StateRevision},
     resource::Kind,
@@ -86,7 +87,7 @@ impl EventDraft {
         Importance::of(Some(self.kind), &self.note.reason, self.note.warning)
     }
 
-    /// Returns whether [`derive_events`] makes up for this Event if it is not stored.
+    /// Returns whether [`unstored_events`] makes up for this Event if it is not stored.
     #[must_use]
     pub fn is_derivable(&self) -> bool {
         self.kind == Kind::Application && self.importance() == Importance::Routine
@@ -120,14 +121,56 @@ fn hex_hash(parts: &[&str], bytes: usize) -> String {
     Digest::of(&input).0.iter().take(bytes).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the Events of the last hour that an Application's status shows and that are not stored, oldest first.
+/// Returns the Events that are not stored: those of the `recent` writes, and those that the status of `application` shows.
 #[must_use]
-pub fn derive_events(state: &State, key: &ObjectKey, now: Millis) -> Vec<Value> {
+pub fn unstored_events(
+    state: &State,
+    recent: &[(Millis, Change)],
+    application: Option<&ObjectKey>,
+    now: Millis,
+) -> Vec<Value> {
+    let pending = pending_events(state, recent);
+    let mut events = application.map(|key| derive_events(state, key, &pending, now)).unwrap_or_default();
+    events.extend(pending);
+    events
+}
+
+/// Returns the Events of recent writes that the leader has not stored, under the names that it will give them.
+fn pending_events(state: &State, recent: &[(Millis, Change)]) -> Vec<Value> {
+    let (mut events, mut names) = (Vec::new(), BTreeSet::new());
+    for (time, change) in recent.iter().filter(|(_, change)| change.revision <= state.meta().revision) {
+        let origin = state.deletion(&change.object.uid).map(|record| &record.origin);
+        for note in event_messages::of_change(change, origin) {
+            let draft = EventDraft::new(&change.key, &change.object.uid, change.revision, note, *time);
+            let key = ObjectKey::new(Kind::Event, draft.namespace.as_str(), draft.name.as_str());
+            let namespace = state.object(&ObjectKey::new(Kind::Namespace, "", draft.namespace.as_str()));
+            if namespace.is_some_and(|it| !it.deleting) && state.object(&key).is_none() && names.insert(key) {
+                events.push(with_metadata(&draft, hex_hash(&[&draft.name], 16), change.revision));
+            }
+        }
+    }
+    events
+}
+
+/// Returns an Event with the metadata that storing it would add.
+fn with_metadata(draft: &EventDraft, uid: String, revision: StateRevision) -> Value {
+    let mut event = draft.to_object();
+    for (field, value) in
+        [("uid", uid), ("resourceVersion", revision.to_string()), ("creationTimestamp", draft.first.rfc3339())]
+    {
+        json::set(&mut event, &["metadata", field], value.into());
+    }
+    event
+}
+
+/// Returns the Events of the last hour that an Application's status shows and that are neither stored nor `pending`, oldest
+/// first.
+fn derive_events(state: &State, key: &ObjectKey, pending: &[Value], now: Millis) -> Vec<Value> {
     let Some(record) = state.object(key).filter(|_| key.kind == Kind::Application) else { return Vec::new() };
     let prefix = name_prefix(key);
     let named =
         state.objects(Kind::Event, Some(&key.name.namespace)).filter(|(it, _)| it.name.name.starts_with(&prefix));
-    let stored = named.map(|(_, event)| event.value());
+    let stored = named.map(|(_, event)| event.value()).chain(pending.iter().cloned());
     let stored: Vec<Value> =
         stored.filter(|event| json::text(event, &["involvedObject", "uid"]) == record.uid).collect();
     let mut latest = BTreeMap::new();
@@ -143,14 +186,8 @@ pub fn derive_events(state: &State, key: &ObjectKey, now: Millis) -> Vec<Value> 
         let stamp = time.rfc3339();
         let identity = [record.uid.as_str(), note.reason.as_str(), note.message.as_str(), stamp.as_str()];
         let (name, uid) = (event_name(key, &identity), hex_hash(&identity, 16));
-        let mut event =
-            EventDraft { name, ..EventDraft::new(key, &record.uid, record.revision, note, time) }.to_object();
-        for (field, value) in
-            [("uid", uid), ("resourceVersion", record.revision.to_string()), ("creationTimestamp", stamp)]
-        {
-            json::set(&mut event, &["metadata", field], value.into());
-        }
-        event
+        let draft = EventDraft { name, ..EventDraft::new(key, &record.uid, record.revision, note, time) };
+        with_metadata(&draft, uid, record.revision)
     };
     events.into_iter().map(object).collect()
 }

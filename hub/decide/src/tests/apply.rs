@@ -204,6 +204,7 @@ impl Hub {
             operation: None,
             detail: None,
             observed_at: Millis(0),
+            health_of_existing: None,
         };
         self.receipts(seq, Receipt::V1(receipt))
     }

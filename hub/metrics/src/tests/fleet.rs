@@ -228,6 +228,7 @@ impl Fleet {
                 }),
                 detail: Some(Digest::of(set.as_bytes())),
                 observed_at: Millis(0),
+                health_of_existing: None,
             };
             let (cluster, receipts) = (cluster.clone(), vec![Receipt::V1(receipt)]);
             (before != Some(bundle)).then_some(ReceiptBatch { cluster, incarnation: Incarnation(1), up_to, receipts })

@@ -33,6 +33,7 @@ fn report(message: &str) -> SiteReport {
         operation: None,
         detail: None,
         observed_at: Millis(0),
+        health_of_existing: None,
     });
     let evidence = Some(SiteEvidence { healthy_for: Millis::from_secs(7_200), ..SiteEvidence::default() });
     SiteReport {

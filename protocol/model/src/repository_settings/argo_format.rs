@@ -7,7 +7,10 @@ use super::{
     RepositoryEntry, SecretData, SecretType,
     fields::{self, Field, ValueType},
 };
-use crate::repository_url::{MASKED_QUERY, RepositoryUrl, has_masked_password, login_of, mask_passwords};
+use crate::{
+    repository_url::{MASKED_QUERY, RepositoryUrl, has_masked_password, login_of, mask_passwords},
+    secrets::MASK,
+};
 
 impl SecretType {
     /// Returns the name of the URL field in Argo CD's type.
@@ -53,8 +56,9 @@ impl RepositoryEntry {
         object
     }
 
-    /// Returns whether an object of Argo CD's API has the same settings as the entry, and sets no confidential field.
-    /// Those are not compared, because the result would reveal them.
+    /// Returns whether an object of Argo CD's API has the same settings as the entry. It may omit confidential fields.
+    ///
+    /// A masked field equals no value, so the result reveals nothing that the reader of the entry cannot see.
     #[must_use]
     pub fn equals_argo(&self, object: &Value) -> bool {
         if self.url_with_new_credentials(object).is_some() {
@@ -68,7 +72,8 @@ impl RepositoryEntry {
                 let [own, other] = [&stored, object].map(|it| it.get(field.key).unwrap_or(&Value::Null));
                 own == other || (is_default(own) && is_default(other))
             }
-            ValueType::Confidential => specified_value(field, object).is_none(),
+            ValueType::Confidential => specified_value(field, object)
+                .is_none_or(|given| self.text(field.key) != MASK && self.text(field.key) == given.trim()),
             ValueType::Number => {
                 // Zero means that the number is not set.
                 let [own, other] = [&stored, object].map(|it| specified_value(field, it).filter(|it| it != "0"));

@@ -102,7 +102,9 @@ fn every_field_of_the_argo_api_is_stored_and_no_confidential_one_is_returned() {
     let mut returned = stored.to_argo();
     returned.as_object_mut().unwrap().remove("connectionState").unwrap();
     assert_eq!(returned, public);
-    assert!(stored.equals_argo(&public) && !stored.equals_argo(&object));
+    assert!(stored.equals_argo(&public) && stored.equals_argo(&object));
+    object["password"] = json!("another");
+    assert!(!stored.equals_argo(&object));
     assert!(!format!("{stored:?}").contains("hidden"));
 }
 

@@ -24,7 +24,7 @@ fn masked_diff(desired: &str, live: &str, is_managed: bool) -> LiveObject {
 
 #[test]
 fn a_diff_shows_which_value_changes() {
-    assert_eq!(MASK.len(), CHANGED_MASK.len());
+    assert!(MASK != CHANGED_MASK && [MASK, CHANGED_MASK].iter().all(|mask| STANDARD.decode(mask).is_ok()));
     let object = masked_diff("new", "old", true);
     let (predicted, live) = (object.predicted.as_ref().unwrap(), object.normalized.as_ref().unwrap());
     assert_eq!(predicted["data"], json!({"password": CHANGED_MASK, "user": MASK}));

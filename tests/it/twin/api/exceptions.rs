@@ -55,7 +55,6 @@ const EXCEPTIONS: &[(&str, &str, &[Difference<'static>])] = &[
         ],
     ),
     ("unknown-token", "proj role delete-token ", &[ExitCode(20)]),
-    ("repeated-credentials", "repocreds add ", &[ExitCode(20)]),
     ("repository-details", "repo get ", &[ExtraField("/username")]),
     ("repository-details", "repocreds list ", &[ExtraField("/type")]),
     ("repeated-cluster", "cluster add spare --yes --label ring=1", &[ExitCode(0)]),

@@ -227,6 +227,7 @@ impl Operations {
         let timeout = inputs.rules.sync_timeout.filter(|_| !matches!(cause, Cause::End(_)));
         record_start(inputs, record.edit_lazily(), cause, bundle, started_at, 0);
         if let Some(running) = &mut record.edit_lazily().running {
+            running.parameters = Some(inputs.assignment.policy.parameters);
             running.deadline = timeout.map(|timeout| started_at.plus(timeout));
         }
         record.save_before_change();
@@ -436,6 +437,7 @@ fn record_start(
         tried: false,
         prunes_last: false,
         stop: None,
+        parameters: None,
         deadline: None,
         is_overdue: false,
         has_old_placement: false,

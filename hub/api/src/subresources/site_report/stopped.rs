@@ -77,6 +77,7 @@ mod tests {
             operation: None,
             detail: None,
             observed_at: Millis(0),
+            health_of_existing: None,
         };
         for (key, uncompared, is_agent_running, expected) in [
             ("old", None, false, SyncStatus::Unknown),

@@ -430,6 +430,7 @@ impl Site {
             operation,
             detail: None,
             observed_at: self.hub.clock,
+            health_of_existing: None,
         }
     }
 

@@ -327,3 +327,30 @@ fn a_retry_without_a_limit_repeats_nothing() {
     }
     assert_eq!(windlass_hub_core::operations::retry(None).limit, 5, "an automated sync without `retry`");
 }
+
+#[test]
+fn a_missing_resource_changes_the_health_only_for_gates() {
+    let (mut hub, name) = (Hub::new(), NamespacedName::new("argocd", "web"));
+    let spec = json!({"source": {"repoURL": "r", "path": "p"}, "destination": {"name": "east", "namespace": "shop"}});
+    let body =
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "web"}, "spec": spec});
+    hub.create(Kind::Application, "argocd", "web", "u1", body).unwrap();
+    let (spec, mut planned) =
+        (windlass_model::resource::parse("spec", &spec).unwrap().value, change("web", "u1", "v1", true));
+    planned.policy.parameters = windlass_hub_core::applications::parameters(&hub.state, &spec, false).unwrap();
+    hub.activate(NamespacedName::new("argocd", "first"), ObjectKey::application(&name), planned).unwrap();
+    hub.receipt(1, "web", "v1", HealthStatus::Healthy).unwrap();
+    let (healthy, known) = (hub.status("/health"), hub.state.assignment(&name).unwrap().receipt.clone().unwrap());
+    let missing = Receipt::V1(AssignmentReceipt { health: HealthStatus::Missing, ..known });
+    hub.clock = hub.clock.plus(Millis::from_secs(60));
+    hub.receipts(2, missing.clone().with_health_of_existing(Some(HealthStatus::Healthy))).unwrap();
+    assert_eq!(hub.status("/health"), healthy);
+    let inputs = hub.state.status_inputs(&name, "u1");
+    assert_eq!(inputs.health(), HealthStatus::Missing);
+    let record = hub.state.object(&ObjectKey::application(&name)).unwrap();
+    assert_eq!(windlass_hub_core::app_of_apps::readiness(&hub.state, &name, record).status, HealthStatus::Missing);
+
+    hub.receipts(3, missing).unwrap();
+    assert_eq!(hub.status("/health/status"), "Missing");
+    assert_ne!(hub.status("/health/lastTransitionTime"), healthy["lastTransitionTime"]);
+}

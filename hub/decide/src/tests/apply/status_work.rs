@@ -58,6 +58,7 @@ fn send_report(hub: &mut Hub, seq: u64, app: u8, (health, phase, detail): (Healt
         operation: phase.map(|phase| OperationReport { bundle, ..report(id, "", phase, 1_000 + record.ordinal.0) }),
         detail: Some(Digest::of(&[detail])),
         observed_at: Millis(0),
+        health_of_existing: None,
     };
     hub.receipts(seq, Receipt::V1(receipt)).unwrap();
 }

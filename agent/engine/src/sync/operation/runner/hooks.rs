@@ -6,12 +6,13 @@ use windlass_formats::{json, time::Millis};
 use windlass_model::{
     deletion_cause::DeletionReason,
     manifest::{HOOK_RUN_ANNOTATION, ResourceKey},
-    status::HealthStatus,
+    status::{Health, HealthStatus},
 };
 
 use super::{
     Operation, OperationStep, RESOURCE_RETRIES_MAX, Runner,
     issue::new_apply,
+    outcome::applied_message,
     task::{Stage, Task, TaskState, TaskWork, is_application},
 };
 use crate::{
@@ -322,25 +323,18 @@ fn evaluate_hook(task: &mut Task, live: Option<&Live>, extension: &dyn Extension
         return;
     };
     let leaves = tracking::is_terminating(&live.object);
-    let health = if leaves {
-        // Only the hook finalizer keeps the object, so assess it as if it were not being deleted.
-        let mut before = live.object.parse();
-        json::remove(&mut before, &["metadata", "deletionTimestamp"]);
-        health::assess(&before, extension)
-    } else {
-        live.health.clone()
-    };
+    let health = if leaves { assess_terminating_hook(live.object.parse(), extension) } else { live.health.clone() };
     let Some((health, _)) = health else {
         task.state = TaskState::Done;
         task.message = format!("{} created", live.object.name());
         return;
     };
-    task.message = health.message;
+    task.message = if health.message.is_empty() { applied_message(task, &live.object) } else { health.message.clone() };
     match health.status {
         HealthStatus::Healthy => task.state = TaskState::Done,
         HealthStatus::Degraded | HealthStatus::Unknown => {
             task.state = TaskState::Failed;
-            task.message = format!("hook {} failed: {}", task.key, task.message);
+            task.message = format!("hook {} failed: {}", task.key, health.message);
         }
         HealthStatus::Progressing | HealthStatus::Suspended | HealthStatus::Missing if leaves => {
             task.state = TaskState::Failed;
@@ -348,6 +342,16 @@ fn evaluate_hook(task: &mut Task, live: Option<&Live>, extension: &dyn Extension
         }
         HealthStatus::Progressing | HealthStatus::Suspended | HealthStatus::Missing => {}
     }
+}
+
+/// Returns the health of a hook that only its finalizer keeps. As in Argo CD, a custom health check sees the deletion, and can
+/// accept it as the hook's end. Otherwise, the hook is assessed as if it were not being deleted.
+fn assess_terminating_hook(mut hook: Value, extension: &dyn Extension) -> Option<(Health, HealthSource)> {
+    if let Some(health) = extension.health(&hook).filter(|health| health.status == HealthStatus::Healthy) {
+        return Some((health, HealthSource::Rule));
+    }
+    json::remove(&mut hook, &["metadata", "deletionTimestamp"]);
+    health::assess(&hook, extension)
 }
 
 /// Returns whether the only tasks after this wave prune child Applications. Like the last wave, it then does not wait

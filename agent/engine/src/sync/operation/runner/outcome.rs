@@ -261,7 +261,7 @@ pub(super) fn wait_message(tasks: &[Task], index: usize) -> Option<Progress> {
 
 /// Returns a kubectl-style result such as `configmap/a created`. It compares with the object from before the request,
 /// because a watch event may update the cache before the response arrives.
-fn applied_message(task: &Task, object: &Packed) -> String {
+pub(super) fn applied_message(task: &Task, object: &Packed) -> String {
     let what = match &task.before {
         None => "created",
         Some((uid, _)) if uid != tracking::uid(object) => "deleted and recreated",

@@ -133,14 +133,17 @@ impl Runner<'_> {
     }
 
     fn retry(&mut self, operation: &mut Operation) -> OperationStep {
-        let released = self.inputs.assignment.released.clone();
+        let (released, parameters) =
+            (self.inputs.assignment.released.clone(), self.inputs.assignment.policy.parameters);
         if let Some(running) = &mut self.record.edit().running {
             running.retries = running.retries.saturating_add(1);
             running.done.retain(|done| operation.tasks().iter().any(|task| task.is_completed_by(done)));
             running.failed.clear();
             running.failure = None;
             (running.tried, running.prunes_last) = (false, false);
-            if let Some(released) = released.filter(|_| refreshes(&running.cause)) {
+            // The user has synced these sources. Changing them needs only the permission to update the Application.
+            let has_same_sources = running.parameters == Some(parameters);
+            if let Some(released) = released.filter(|_| has_same_sources && refreshes(&running.cause)) {
                 running.done.retain(|_| released.digest == running.bundle.digest);
                 running.bundle = released;
             }
