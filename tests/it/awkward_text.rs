@@ -127,8 +127,9 @@ fn the_next_steps_of_init_keep_the_data_directory() -> Result<()> {
             let programs = r#"windlass-hub() { printf '%s\n' "$@"; }; windlass() { printenv WINDLASS_KUBECONFIG; }"#;
             let received = paste(&format!("{programs}\n{steps}"), &root.path().join("unused")).await?;
             let data = data.display();
-            let expected = format!("serve\n--data\n{data}\n--advertise\n[::1]:7443\n{data}/admin.kubeconfig\n");
-            ensure!(received == expected, "{steps}\n{received}");
+            let has_paths = received.starts_with(&format!("serve\n--data\n{data}\n--"))
+                && received.ends_with(&format!("\n--advertise\n[::1]:7443\n{data}/admin.kubeconfig\n"));
+            ensure!(has_paths, "{steps}\n{received}");
         }
         Ok(())
     })

@@ -5,8 +5,8 @@ use regex::Regex;
 
 use super::source::{SourceFile, within, without_tests};
 
-/// Matches a comment, a character or a string. Captures the macro `command!` before a string, and the string.
-const LITERAL: &str = r##"(?s)//[^\n]*|'(?:\\.|[^'\\])'|(\bcommand!\(\s*)?(?:r#"(.*?)"#|"((?:\\.|[^"\\])*)")"##;
+/// Matches a comment, a character or a string. It has no groups, because capturing is slow without optimisation.
+const LITERAL: &str = r##"(?s)//[^\n]*|'(?:\\.|[^'\\])'|r#".*?"#|"(?:\\.|[^"\\])*""##;
 
 /// The programs whose commands Windlass prints.
 const PROGRAMS: &str = concat!(
@@ -48,11 +48,15 @@ pub(super) fn check(files: &[SourceFile]) -> Result<Vec<String>> {
     let mut violations = Vec::new();
     for file in without_tests(files).filter(is_checked) {
         let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        for found in literal.captures_iter(code).filter(|found| found.get(1).is_none()) {
-            let Some(string) = found.get(2).or_else(|| found.get(3)) else { continue };
-            let text = continuation.replace_all(string.as_str(), "");
+        for string in literal.find_iter(code).filter(|it| it.as_str().contains('{')) {
+            let Some(("" | "r#", quoted)) = string.as_str().split_once('"') else { continue };
+            let before = &code[..string.start()];
+            if before.trim_end().ends_with("command!(") {
+                continue;
+            }
+            let text = continuation.replace_all(quoted, "");
             if command.is_match(&text) && !EXEMPT.iter().any(|start| text.starts_with(start)) {
-                let line = code[..string.start()].lines().count();
+                let line = before.lines().count();
                 violations.push(format!("{}:{line}: build this command with `command!`: {text}", file.path));
             }
         }
