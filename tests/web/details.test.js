@@ -54,8 +54,11 @@ test("a freeze is created by cluster labels, edited and ended", async () => {
   await deploy("till", [configMap("till")], "ohio");
   await admin.open("/settings?tab=freezes");
   await admin.press("New freeze");
+  assert.ok(await admin.find("button", "Freeze").isDisabled());
+  assert.doesNotMatch(await admin.page.innerText("dialog"), /Correct the input|Try again|Forecasting/);
   await admin.fill({ Reason: "sale", "Labels of the Applications": "ring=fleet" });
   await admin.waitForText("the freeze matches no Application", "dialog");
+  assert.doesNotMatch(await admin.page.innerText("dialog"), /--/);
   await admin.fill({ "Labels of the Applications": "", "Labels of their clusters": "ring=fleet" });
   await admin.clickInDialog("Freeze");
   await admin.waitForText("It covers all Applications on clusters with the labels ring=fleet, until a user ends the freeze.");

@@ -1,6 +1,7 @@
 // Tests that a confirmation shows what then happens in the clusters, with a real hub and two agents.
 
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { after, afterEach, before, test } from "node:test";
 import { BrowserUser, launch } from "./browser-user.js";
 import { ARGO, Fleet, until, WINDLASS_API, workload } from "./fleet.js";
@@ -228,7 +229,7 @@ test("a bulk sync and a deletion name their resources", async () => {
   await until(async () => !(await find("job-a")));
 });
 
-test("Skip and Retry name the failure of the commit that they deploy", async () => {
+test("Skip, Retry and a bypassing sync name the failure of the commit that they deploy", async () => {
   const steps = ["berlin", "dublin"].map((name) => ({ name, take: 1, soak: "0s" }));
   await createPolicy("stops", { minReady: "0s", onFailure: "pause", steps });
   await deploySet("cart", listOf("berlin", "dublin"), ["berlin", "dublin"], {}, workload("cart", "1.0"));
@@ -245,6 +246,11 @@ test("Skip and Retry name the failure of the commit that they deploy", async () 
   };
   await expectFailure("Skip");
   await expectFailure("Retry");
+  await admin.open("/applications/cart-dublin");
+  await admin.press("Sync");
+  await option(/^Override/).check();
+  await admin.waitForText(/This bypasses a safeguard.*fail/s, ".forecast");
+  await admin.clickInDialog("Cancel");
 });
 
 test("a label edit shows the Applications that it deletes, and a harmless one is saved at once", async () => {
@@ -307,7 +313,8 @@ test("the check of an ApplicationSet shows what saving does, and its deletion ca
   assert.equal(await isDeleted("docs-dublin"), false);
 
   await admin.press("Undelete");
-  await admin.waitForText("wiki-dublin on dublin", ".forecast");
+  await admin.waitForText(/Restore\s*wiki-dublin on dublin/, ".forecast");
+  assert.doesNotMatch(await forecast().innerText(), /Rollout/);
   await admin.clickInDialog("Undelete");
   await untilStatus("wiki-dublin", ({ sync, health }) => sync?.status === "Synced" && health?.status === "Healthy");
 });
@@ -322,6 +329,78 @@ test("Join command announces that it revokes the connected agent, and a failed f
   await admin.waitForText("This revokes access", "dialog");
   await admin.clickInDialog("Cancel");
   assert.equal((await fleet.api("GET", `${WINDLASS_API}/clusters/berlin`)).status.phase, "Connected");
+});
+
+test("a sync that the hub refuses cannot be confirmed", async () => {
+  await deploy("shut", [configMap("shut")]);
+  writeFileSync(`${fleet.folder}/gitops/shut/kustomization.yaml`, "resources: [missing.yaml]\n");
+  await fleet.api("PATCH", pathOf("shut"), { spec: { syncPolicy: { automated: null } } });
+  fleet.commit("shut", [configMap("shut", "2")]);
+  await untilStatus("shut", ({ conditions }) => conditions?.some(({ type }) => type === "ComparisonError"));
+  await admin.open("/applications/shut");
+  await admin.press("Sync");
+  await admin.waitForText(/The hub refuses this.*missing\.yaml/s, "dialog [role=alert]");
+  assert.ok(await admin.find("button", "Sync", dialog()).isDisabled());
+  await admin.clickInDialog("Cancel");
+});
+
+test("the deletion of one resource names its dependents and its data", async () => {
+  await deploy("desk", [...workload("desk", "1.0"), claim("papers")]);
+  await admin.open("/applications/desk");
+  await admin.pick("Actions for PersistentVolumeClaim papers", "Delete");
+  await admin.waitForText("Data can be lost", "dialog");
+  assert.deepEqual(await listedAs("Deleted"), ["PersistentVolumeClaim desk/papers"]);
+  await admin.clickInDialog("Cancel");
+  const dryRun = (flags) => fleet.shell(`windlass app delete-resource desk --kind Deployment --dry-run ${flags}`);
+  assert.match(dryRun(""), /Delete +Deployment desk\/desk.*Delete +ReplicaSet.*Delete +Pod/s);
+  assert.match(dryRun("--orphan"), /Delete +Deployment desk\/desk.*Keep +ReplicaSet/s);
+  assert.deepEqual([...(await live("desk")).keys()].sort(), ["desk", "papers"]);
+});
+
+test("a dry run names the credential that a command revokes, and a script is not asked", () => {
+  const run = (command) => fleet.shell(`windlass ${command}`);
+  run("account generate-token --account ci");
+  run("account generate-token --account ci --id nightly");
+  run(`repo add ${fleet.repoURL}`);
+  fleet.shell(
+    "echo 'git.example.com ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl' | windlass cert add-ssh",
+  );
+  const keyFile = `--key-file ${fleet.folder}/eu.key`;
+  run(`key-group create eu berlin ${keyFile}`);
+  for (const [command, credential, confirmation] of [
+    ["account delete-token --account ci nightly", /Account ci: .*token nightly/, ""],
+    ["account generate-token --account ci --replace-primary", /Account ci: .*primary token/, "--yes"],
+    ["account delete-token --account ci", /Account ci: .*primary token/, "--yes"],
+    [`repo rm ${fleet.repoURL}`, /Repository .*gitops.*: the hub loses/, "--yes"],
+    ["cert rm git.example.com", /SSH host key SHA256:\S+ of git.example.com/, ""],
+    ["key-group remove eu berlin", /Cluster berlin: .*key group eu/, ""],
+  ]) {
+    assert.match(run(`${command} --dry-run`).split("Revoked credentials:")[1], credential);
+    // The command would fail if the dry run had removed the credential.
+    run(`${command} ${confirmation}`);
+  }
+  assert.match(run("key-group delete eu --dry-run"), /Delete +ConfigMap/);
+  run("key-group delete eu");
+});
+
+test("diff titles have the destination namespace, and a rolled-back Application does not claim its rollout", async () => {
+  await createPolicy("looks", { minReady: "0s", steps: [{ name: "all", approval: true, soak: "0s" }] });
+  await deploySet("news", listOf("berlin"), ["berlin"]);
+  await fleet.api("PATCH", `${ARGO}/applicationsets/news`, { metadata: { annotations: { "windlass.io/rollout-policy": "looks" } } });
+  const commit = fleet.commit("news", [configMap("news", "2")]);
+  await admin.open("/applicationsets/news");
+  await admin.page.locator("wl-rollout-summary", { hasText: commit }).waitFor();
+  await admin.follow(/^Rollout\b/, admin.page.locator("wl-rollout-summary"));
+  await admin.waitForText("ConfigMap news/news", ".diff");
+  await admin.press("Approve");
+  await admin.clickInDialog("Approve");
+  await untilDeployed("news-berlin", commit);
+  await admin.open("/applications/news-berlin?tab=history");
+  await admin.waitForText("ConfigMap news/news", ".diff");
+  await admin.find("link", "Succeeded").waitFor();
+  fleet.shell("windlass app rollback news-berlin");
+  await admin.waitForText("This Application was rolled back after the latest rollout");
+  assert.equal(await admin.find("link", "Succeeded").count(), 0);
 });
 
 test("a double click opens one dialog", async () => {

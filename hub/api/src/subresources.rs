@@ -13,6 +13,7 @@ pub(crate) mod join_token;
 pub(crate) mod live;
 pub(crate) mod manifests;
 pub(crate) mod notifications;
+mod placement;
 pub(crate) mod plan;
 mod recovery;
 mod repository_check;

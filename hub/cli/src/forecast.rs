@@ -16,6 +16,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use windlass_decide::change_plan::Forecast;
 
+use self::wording::Creation;
 use crate::{
     client::{ActionOutcome, ApiError, Client, WriteRequest},
     output::{Document, Output},
@@ -39,8 +40,8 @@ impl WriteFlags {
     }
 
     pub(crate) fn writer<'a>(self, client: &'a Client, output: &'a mut Output) -> Writer<'a> {
-        let (format, always_asks, has_sent, confirmation, revised) = Default::default();
-        Writer { client, output, flags: self, format, always_asks, has_sent, confirmation, revised }
+        let (format, creation, always_asks, has_sent, confirmation, revised) = Default::default();
+        Writer { client, output, flags: self, format, creation, always_asks, has_sent, confirmation, revised }
     }
 }
 
@@ -66,6 +67,7 @@ pub(crate) struct Writer<'a> {
     pub(crate) output: &'a mut Output,
     flags: WriteFlags,
     format: Option<Document>,
+    creation: Creation,
     always_asks: bool,
     has_sent: bool,
     /// The confirmation of the reviewed requests.
@@ -80,6 +82,11 @@ impl Writer<'_> {
         Self { format, ..self }
     }
 
+    /// Words the forecast for an undeletion, which creates only Applications that existed before.
+    pub(crate) fn restoring(self) -> Self {
+        Self { creation: Creation::Restore, ..self }
+    }
+
     /// Asks even if the forecast is harmless, for a command with its own reason to ask.
     pub(crate) const fn always_ask(&mut self) {
         self.always_asks = true;
@@ -92,7 +99,12 @@ impl Writer<'_> {
 
     /// Fails in a script that has not confirmed a deletion with `--yes`.
     pub(crate) fn require_yes(&self, question: &str) -> Result<()> {
-        if self.is_reviewing() || self.flags.yes || self.output.deletes_like_argocd() {
+        if self.output.deletes_like_argocd() { Ok(()) } else { self.require_explicit_yes(question) }
+    }
+
+    /// Like [`Self::require_yes`], but also under the name `argocd`, for a deletion that Argo CD does not have.
+    pub(crate) fn require_explicit_yes(&self, question: &str) -> Result<()> {
+        if self.is_reviewing() || self.flags.yes {
             return Ok(());
         }
         Err(Output::missing_terminal(question).into())
@@ -114,7 +126,9 @@ impl Writer<'_> {
             return Err(self.finish_dry_run(&forecast.context("cannot forecast the effect")?, requests)?.into());
         }
         let forecast = forecast.map_err(Stop::NoForecast)?;
-        if forecast.harmful || self.always_asks {
+        // Sending a refused request changes nothing, and reports its error.
+        let is_refused = !requests.is_empty() && forecast.refusals.len() == requests.len();
+        if forecast.harmful || (self.always_asks && !is_refused) {
             self.ask(&forecast, requests)?;
         }
         self.confirmation = Some(forecast.confirmation);
@@ -154,7 +168,7 @@ impl Writer<'_> {
         self.output.flush()?;
         match Box::pin(self.client.forecast(requests)).await {
             Ok(forecast) if text::has_only_objects(&forecast) => {}
-            Ok(forecast) => self.output.print_message(text::render(&forecast, requests)),
+            Ok(forecast) => self.output.print_message(text::render(&forecast, requests, self.creation)),
             Err(error) => self.output.print_message(format!("Warning: cannot forecast the effect: {error}")),
         }
         Ok(())
@@ -168,7 +182,7 @@ impl Writer<'_> {
     fn finish_dry_run(&mut self, forecast: &Forecast, requests: &[WriteRequest]) -> Result<Stop> {
         match self.format {
             Some(format) => self.output.document(format, &json!(forecast))?,
-            None => self.output.line(text::render(forecast, requests))?,
+            None => self.output.line(text::render(forecast, requests, self.creation))?,
         }
         self.output.flush()?;
         self.output.print_message("Dry run: nothing was changed");
@@ -177,7 +191,7 @@ impl Writer<'_> {
 
     fn ask(&mut self, forecast: &Forecast, requests: &[WriteRequest]) -> Result<()> {
         self.output.flush()?;
-        self.output.print_message(text::render(forecast, requests));
+        self.output.print_message(text::render(forecast, requests, self.creation));
         if self.output.confirm("Do you want to continue?")? {
             return Ok(());
         }

@@ -242,12 +242,6 @@ impl Output {
         Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
     }
 
-    /// Like [`Self::confirm`], for a deletion that `argocd` carries out unasked in a script. Under that name, so does
-    /// this binary.
-    pub(crate) fn confirm_deletion(&mut self, question: &str) -> Result<bool> {
-        if self.deletes_like_argocd && !self.questions { Ok(true) } else { self.confirm(question) }
-    }
-
     /// Returns the error for a question that cannot be asked.
     pub(crate) fn missing_terminal(question: &str) -> Failure {
         Failure::usage(format!(

@@ -229,6 +229,10 @@ export const creationRequest = (kind, body) =>
 /** Returns a request to Argo CD's REST API. @param {string} method @param {string[]} path @param {Options} options */
 export const argoRequest = (method, path, options = {}) => describeRequest(method, argoPath(path), options);
 
+/** @param {string} account @param {string} id */
+export const revocationRequest = (account, id) =>
+  describeRequest("DELETE", `${WINDLASS_API}/accounts/${encodeURIComponent(account)}/tokens/${encodeURIComponent(id)}`, {});
+
 /** @param {string} id */
 export const endFreezeRequest = (id) => describeRequest("DELETE", `${WINDLASS_API}/freezes/${encodeURIComponent(id)}`, {});
 

@@ -28,6 +28,7 @@ const EDIT_ATTEMPTS_MAX = 5;
  * @property {boolean} [hasCheck] adds a button to an edit that only shows the forecast
  * @property {boolean} [isBulk] whether the requests are independent, so that they can be sent although the hub refuses some
  * @property {boolean} [isDangerous] marks the button even if the forecast is harmless
+ * @property {boolean} [isUndeletion] words each created Application as restored
  * @property {string} [typedName] a name that the user must type
  * @property {() => Promise<unknown>} [verify] throws to prevent the action, just before it is sent
  * @property {(responses: Api.ActionResponse[], values: Values) => Promise<string | undefined> | string | undefined} [done]
@@ -100,6 +101,8 @@ class Confirmation {
   #valuesAsJson = () => JSON.stringify({ ...valuesOf(this.#form), typed: undefined });
   #hasNewValues = () => this.#valuesAsJson() !== this.#forecastValues;
   #isRefused = () => (this.#shown?.forecast.refusals.length ?? 0) >= (this.#options.isBulk ? (this.#shown?.requests.length ?? 1) : 1);
+  /** Returns whether a required field is still empty, which is no error before the user has had a chance to fill it. */
+  #isIncomplete = () => this.#form.querySelector(".fields input[required]:invalid") !== null;
   #canSubmit = () => this.#phase === "idle" && (this.#options.isEdit || (Boolean(this.#shown) && !this.#isRefused()));
 
   async #requests() {
@@ -108,13 +111,15 @@ class Confirmation {
   }
 
   #draw() {
-    const { title, body, button: verb, isEdit, hasCheck, isDangerous } = this.#options;
+    const { title, body, button: verb, isEdit, hasCheck, isDangerous, isUndeletion } = this.#options;
     const forecast = this.#isRefused() ? undefined : this.#shown?.forecast;
     const isBusy = this.#phase === "forecasting" || this.#phase === "sending";
     const label = isEdit && forecast && needsReview(forecast) ? `${verb} anyway` : verb;
     const look = isDangerous || forecast?.harmful ? "button.primary.danger" : "button.primary";
     const content =
-      this.#phase === "forecasting" ? h("p.dim", { "aria-busy": true }, "Forecasting…") : forecast && renderForecast(forecast);
+      this.#phase === "forecasting"
+        ? h("p.dim", { "aria-busy": true }, "Forecasting…")
+        : forecast && renderForecast(forecast, isUndeletion);
     const refresh = () => isBusy || this.#forecast();
     patch(this.#form, [
       h("h2", {}, title),
@@ -126,7 +131,7 @@ class Confirmation {
         // A request in progress cannot be cancelled, so the button reads Close.
         button(this.#phase === "sending" ? "Close" : "Cancel", () => this.#element.close()),
         hasCheck && button("Check", refresh),
-        !isEdit && !isBusy && !forecast && button("Try again", refresh),
+        !isEdit && !isBusy && !forecast && !this.#isIncomplete() && button("Try again", refresh),
         h(look, { key: "submit", "aria-disabled": !this.#canSubmit() }, label),
       ),
     ]);
@@ -172,6 +177,7 @@ class Confirmation {
 
   /** Requests the forecast of the current values. With `sendsIfHarmless`, only a forecast that needs a review is shown. */
   async #forecast(sendsIfHarmless = false) {
+    if (!this.#options.isEdit && this.#isIncomplete()) return this.#reset("idle");
     this.#reset("forecasting");
     const round = this.#round;
     let title = this.#options.isEdit ? "The action failed" : "Correct the input";

@@ -125,15 +125,6 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
 }
 
 /**
- * Opens a dialog that describes `effect`, and calls `work` if the user confirms. Use `confirmAction` if the hub can forecast the action.
- * @param {string} verb @param {string} subject @param {Content} effect @param {() => Promise<unknown>} work
- */
-export function confirm(verb, subject, effect, work, isDangerous = true) {
-  const run = () => work().then(() => `${verb} ${subject}: request accepted.`);
-  dialog({ title: `${verb} ${subject}?`, body: h("p", {}, effect), verb, run, isDangerous });
-}
-
-/**
  * Renders a labelled input, or a text area if `more` has `rows`.
  * @param {string} label @param {string} name @param {Record<string, unknown>} more HTML attributes
  */

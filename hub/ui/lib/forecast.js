@@ -44,11 +44,11 @@ const sentence = (message) => withCode(formatMessage(message));
 /** Lists the counts that are not zero. @param {[number, string][]} counts */
 const listCounts = (counts) => counts.flatMap(([value, text]) => (value > 0 ? `${number(value)} ${text}` : [])).join(", ");
 
-/** @param {Api.Forecast} forecast */
-function totals({ summary: { created, updated, deleted, dataDeletions } }) {
+/** @param {Api.Forecast} forecast @param {boolean} isUndeletion */
+function totals({ summary: { created, updated, deleted, dataDeletions } }, isUndeletion) {
   const changes = listCounts([
     [deleted, "to delete"],
-    [created, "to create"],
+    [created, isUndeletion ? "to restore" : "to create"],
     [updated, "to update"],
   ]);
   return [
@@ -102,15 +102,16 @@ function resourceList(resources) {
   return resources.length > 0 && h("ul", {}, resources.map(line));
 }
 
-/** @param {Api.ForecastGroup} group */
-function groupCard({ action, revision, wait, resources, omittedResources, applications, count: size, clusters }) {
+/** @param {Api.ForecastGroup} group @param {boolean} isUndeletion */
+function groupCard({ action, revision, wait, resources, omittedResources, applications, count: size, clusters }, isUndeletion) {
   const { removed = [], written = [] } = Object.groupBy(resources, (one) => (REMOVALS[one.action] ? "removed" : "written"));
   const members = applications.map(({ name, cluster }) => `${shortName(name)}${cluster && ` on ${cluster}`}`);
   const subject = size === 1 ? members[0] : `${count(size, "Application")} on ${count(clusters, "cluster")}`;
+  const verb = isUndeletion && action === "Create" ? "Restore" : action;
   return h(
     "div.effect",
     {},
-    row(status(action, ACTION_TONES[action]), " ", h("strong", {}, subject), revision && h("span.dim", {}, " to ", revisions([revision]))),
+    row(status(verb, ACTION_TONES[action]), " ", h("strong", {}, subject), revision && h("span.dim", {}, " to ", revisions([revision]))),
     size > 1 && h("p.dim", {}, listNames(members, size)),
     wait && h("p", {}, h("span.mark.warn", {}, "Waits"), " ", sentence(wait)),
     resourceList(removed),
@@ -122,19 +123,19 @@ function groupCard({ action, revision, wait, resources, omittedResources, applic
 }
 
 /** @param {Api.Forecast} forecast @returns {Content} */
-export function renderForecast(forecast) {
+export function renderForecast(forecast, isUndeletion = false) {
   const { groups, objects, omittedApplications, hidden } = forecast;
   const { notPlanned, approvalsRequired, errors } = forecast.summary;
   const isQuiet =
     groups.length + omittedApplications + hidden.applications + forecast.unknowns.length + notPlanned + approvalsRequired + errors === 0;
   return [
-    totals(forecast),
+    totals(forecast, isUndeletion),
     hiddenEffects(forecast),
     notes("bad", "This bypasses a safeguard", forecast.bypasses),
     notes("bad", "This revokes access", forecast.revocations),
     problems(forecast, "bad"),
     problems(forecast, "warn"),
-    groups.map(groupCard),
+    groups.map((group) => groupCard(group, isUndeletion)),
     omittedApplications > 0 && notice("warn", `${count(omittedApplications, "more Application")} not listed`, "The totals include them."),
     notes("unknown", "The hub cannot know the whole effect", forecast.unknowns),
     problems(forecast, "idle"),

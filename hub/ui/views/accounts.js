@@ -1,7 +1,8 @@
 // The Accounts tab of Settings: local accounts with their passwords and tokens.
 
 import * as api from "../lib/api.js";
-import { confirm, copyable, dialog, field } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
+import { copyable, dialog, field } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { button, facts, renderResult, row, section, status, table, tags, time } from "../lib/parts.js";
 import { may } from "../lib/rights.js";
@@ -58,9 +59,7 @@ function buttons({ name, capabilities }) {
 function tokens(all) {
   /** @param {OwnedToken} token */
   const revoke = ({ name, id }) =>
-    confirm("Revoke", `token ${id}`, "Requests that use this token will be rejected.", () =>
-      api.argo("DELETE", ["account", name, "token", id]),
-    );
+    confirmAction({ title: `Revoke token ${id}?`, button: "Revoke", requests: [api.revocationRequest(name, id)] });
   return table(
     all,
     [

@@ -94,6 +94,16 @@ class Application extends View {
 
 export const application = define("wl-application", Application);
 
+/** Renders the phase of the latest rollout, unless it would suggest a version that no longer runs. @param {ApplicationRow} app @param {RolloutRow} rollout */
+function rolloutFact(app, rollout) {
+  const phase = displayPhaseOf(rollout);
+  if (phase === "Manual sync") return false;
+  const isRolledBack = app.blockers.some(({ reason }) => reason === "Quarantined" || reason === "RolledBackAtSite");
+  if (isRolledBack && rollout.object.status?.phase === "Succeeded")
+    return h("span", {}, "This Application was rolled back after the ", link("rollouts", rollout, "latest rollout"));
+  return link("rollouts", rollout, phase);
+}
+
 /** @param {ApplicationRow} app @param {Api.Application} fullApp @param {Content} links */
 function overview(app, fullApp, links) {
   const { spec, status: appStatus } = fullApp;
@@ -115,7 +125,7 @@ function overview(app, fullApp, links) {
     ["Project", app.project],
     ["Sync", syncPolicy(app, fullApp)],
     ["ApplicationSet", set && link("applicationsets", set)],
-    ["Rollout", rollout && displayPhaseOf(rollout) !== "Manual sync" && link("rollouts", rollout, displayPhaseOf(rollout))],
+    ["Rollout", rollout && rolloutFact(app, rollout)],
     ["Images", tags(asArray(appStatus?.summary?.images))],
     ["Labels", labels(app)],
     ["Links", links],

@@ -2,7 +2,7 @@
 
 import * as api from "../lib/api.js";
 import { confirmAction } from "../lib/confirm.js";
-import { dialog, showFailure } from "../lib/dialog.js";
+import { showFailure } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import * as live from "../lib/live.js";
 import { menu } from "../lib/menu.js";
@@ -11,13 +11,13 @@ import { may, mayApp, maySync } from "../lib/rights.js";
 import { asArray, pendingApprovalId } from "../lib/status.js";
 import { describeFreeze, findFreeze } from "./freezes.js";
 import { getUnlessRecreated, ownOptions, syncRequest } from "./operations.js";
-import { deleteResource, mayDeleteResource } from "./resource-menu.js";
+import { mayDeleteResource, resourceDeletion } from "./resource-menu.js";
 import { confirmDecision, DECISIONS, decisionRequest, explain } from "./rollout-decisions.js";
 
 const SKIP_RECONCILE = "argocd.argoproj.io/skip-reconcile";
 
 /** @typedef {Pick<import("../lib/confirm.js").ActionOptions, "requests" | "body" | "done">} Forecastable */
-/** @typedef {(subject: string, action: Forecastable | {run: () => Promise<unknown>}) => void} Confirm opens the confirmation of an action */
+/** @typedef {(subject: string, action: Forecastable) => void} Confirm opens the confirmation of an action */
 /** @typedef {{label: string, isAllowed: boolean, open: (confirm: Confirm, risk?: string) => unknown}} Offer */
 
 /** @param {ApplicationRow} app @param {Api.SyncAction} action @returns {Offer} */
@@ -141,7 +141,7 @@ export function offerOf(action) {
       if (!app) return undefined;
       const { resource } = action;
       /** @type {Offer["open"]} */
-      const open = (confirm) => confirm(`${resource.kind} ${resource.name}`, { run: () => deleteResource(app, resource) });
+      const open = (confirm) => confirm(`${resource.kind} ${resource.name}`, { requests: [resourceDeletion(app, resource)] });
       return { label: "Delete", isAllowed: mayDeleteResource(app, resource), open };
     }
     case "UnpauseApplication":
@@ -176,15 +176,7 @@ function commandOf(app, blocker, role) {
     };
     const title = `${`${label} ${subject}`.trim()}?`;
     const warning = risk && notice("bad", "This overrides a safeguard", risk);
-    if ("requests" in offered)
-      return confirmAction({ ...offered, title, body: [warning, offered.body], button: label, isDangerous, verify });
-    // The hub has no forecast for a write to a live resource.
-    const run = async () => {
-      await verify();
-      await offered.run();
-      return `${label}: request accepted.`;
-    };
-    dialog({ title, body: warning, verb: label, run, isDangerous });
+    confirmAction({ ...offered, title, body: [warning, offered.body], button: label, isDangerous, verify });
   };
   return { label, hint: risk, isDangerous, run: () => Promise.resolve(offer.open(confirm, risk)).catch(showFailure) };
 }

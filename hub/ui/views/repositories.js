@@ -1,7 +1,8 @@
 // The Repositories tab of Settings. Passwords and keys are sent to the hub but never returned to the browser.
 
 import * as api from "../lib/api.js";
-import { checkbox, columns, confirm, dialog, field, reportOutcome, select } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
+import { checkbox, columns, dialog, field, reportOutcome, select } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { actions, button, renderResult, row, status, table } from "../lib/parts.js";
 import { canI } from "../lib/rights.js";
@@ -54,17 +55,13 @@ function buttons(existing) {
   const { repo, project } = existing;
   /** @param {string} action */
   const isPermitted = (action) => canI("repositories", action, project ? `${project}/${repo}` : repo);
-  const remove = () => api.argo("DELETE", ["repositories", repo], { query: { appProject: project } });
+  const requests = [api.argoRequest("DELETE", ["repositories", repo], { query: { appProject: project } })];
+  const remove = () => confirmAction({ title: `Delete ${repo}?`, button: "Delete", requests });
   return row(
     isPermitted("create") &&
       button("Test", () => reportOutcome(api.checkStoredRepository(existing).finally(refetchAll), "Connection successful.")),
     isPermitted("update") && button("Edit", () => edit(existing)),
-    isPermitted("delete") &&
-      button(
-        "Delete",
-        () => confirm("Delete", repo, "The hub will delete the repository's credentials. Deployed resources are not affected.", remove),
-        "danger",
-      ),
+    isPermitted("delete") && button("Delete", remove, "danger"),
   );
 }
 

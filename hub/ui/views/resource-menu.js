@@ -2,7 +2,8 @@
 
 import { navigate, pageOf } from "../lib/address.js";
 import * as api from "../lib/api.js";
-import { confirm, dialog, field, showFailure } from "../lib/dialog.js";
+import { confirmAction } from "../lib/confirm.js";
+import { dialog, field, showFailure } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { menu } from "../lib/menu.js";
 import { mayApp, maySync } from "../lib/rights.js";
@@ -26,8 +27,8 @@ export const mayDeleteResource = (app, { group = "", kind, namespace = "", name 
   mayApp(`delete/${group}/${kind}/${namespace}/${name}`, app);
 
 /** @param {ApplicationRow} app @param {Api.ResourceKey} resource */
-export const deleteResource = (app, resource) =>
-  api.subresource("DELETE", "applications", app, "managedresources", { query: queryOf(resource) });
+export const resourceDeletion = (app, resource) =>
+  api.objectRequest("DELETE", "applications", app, { part: "managedresources", query: queryOf(resource) });
 
 /** @param {ApplicationRow} app @param {TreeNode} node @param {Api.ResourceAction} action */
 function runAction(app, node, { name: action, params }) {
@@ -59,8 +60,7 @@ export function resourceCommands(view, app, node, isManaged) {
   const available = isManaged && node.uid && !isChild ? view.request("actions", load, app.version).value?.actions : [];
   const allowed = asArray(available).filter((action) => !action.disabled && mayApp(`action/${group}/${kind}/${action.name}`, app));
   const openSync = () => getUnlessRecreated(app).then((fullApp) => sync([app], fullApp, { group, kind, namespace, name }), showFailure);
-  const effect = `The resource and all resources that it owns will be deleted from cluster ${app.cluster}. ${isManaged ? "A sync or self-heal" : "Its owner"} may recreate it.`;
-  const remove = () => confirm("Delete", `${kind} ${name}`, effect, () => deleteResource(app, node));
+  const remove = () => confirmAction({ title: `Delete ${kind} ${name}?`, button: "Delete", requests: [resourceDeletion(app, node)] });
   return [
     ...(isManaged && maySync(app) ? [{ label: "Sync", run: openSync }] : []),
     ...(isChild && node.uid ? [{ label: "Open", run: () => navigate(pageOf("applications", node)) }] : []),

@@ -211,11 +211,12 @@ function deletedApplications(objectName, items) {
 
 /** @param {ObjectName} objectName @param {string[]} names */
 function undelete(objectName, names) {
-  const subject = names.length === 1 ? names[0] : count(names.length, "application");
+  const subject = names.length === 1 ? names[0] : count(names.length, "Application");
   const batches = [...Map.groupBy(names, (_, index) => Math.floor(index / BATCH)).values()];
   confirmAction({
     title: `Undelete ${subject}?`,
     button: "Undelete",
+    isUndeletion: true,
     requests: batches.map((applications) => api.objectRequest("POST", KIND, objectName, { part: "undelete", body: { applications } })),
     done(responses) {
       const results = responses.flatMap(({ body }) => asArray(/** @type {Api.List<Api.UndeleteResult>} */ (body).items));

@@ -58,7 +58,7 @@ fn a_forecast_changes_nothing() -> Result<()> {
             delete("/api/v1/applications/auto?cascade=true".to_owned()),
             fleet.creation("lazy"),
             post(format!("{OWN}/clusters/{FLAKY}/token"), json!({})),
-            post(format!("{OWN}/freezes"), json!({"reason": "sale"})),
+            post(format!("{OWN}/freezes"), json!({"reason": "sale", "selector": "tier=web", "allowEmpty": true})),
         ];
         let body = json!({"spec": {"requests": requests}});
         let response = fleet.api.send(0, Method::POST, &format!("{OWN}/forecasts"), Some(&body)).await.ok()?;
@@ -221,6 +221,82 @@ fn an_unsupported_request_is_refused_and_not_carried_out() -> Result<()> {
         let result = act(&fleet.api, &requests, &shown.confirmation).await?;
         assert_eq!(Vec::from_iter(result.responses.iter().map(|it| it.code)), [400; 3]);
         assert_eq!(changes_since(&mut fleet, &before).await?, [""; 0]);
+        Ok(())
+    })
+}
+
+#[test]
+fn the_deletion_of_a_live_resource_is_forecast_and_bound() -> Result<()> {
+    scenario(async {
+        let mut fleet = deployed(&["manual"]).await?;
+        let viewer = tenant(&fleet, &["get"]).await?;
+        fleet.send(&move_to_tenant("manual")).await?;
+        fleet.settle().await?;
+        let deletion = |kind: &str, name: &str| {
+            let query = format!("kind={kind}&namespace=manual&resourceName={name}");
+            [delete(format!("{ARGO}/applications/manual/managedresources?{query}"))]
+        };
+        let (map, claim) = (deletion("ConfigMap", "one"), deletion("PersistentVolumeClaim", "data"));
+        let before = fleet.snapshot();
+        let (of_map, of_claim) = (forecast(&fleet.api, &map).await?, forecast(&fleet.api, &claim).await?);
+        ensure!(of_map.harmful && of_map.summary.data_deletions == 0 && of_map.unknowns.is_empty(), "{of_map:#?}");
+        assert_eq!(of_claim.summary.data_deletions, 1, "{of_claim:#?}");
+        let denied = forecast(&viewer, &claim).await?;
+        ensure!(denied.groups.is_empty() && denied.refusals[0].code == 403, "{denied:#?}");
+        for confirmation in ["", &of_map.confirmation] {
+            ensure!(act(&fleet.api, &claim, confirmation).await?.changed.is_some());
+        }
+        assert_eq!(changes_since(&mut fleet, &before).await?, [""; 0]);
+        assert_eq!(act(&fleet.api, &map, &of_map.confirmation).await?.responses[0].code, 200);
+        assert_eq!(changes_since(&mut fleet, &before).await?, ["Delete north:manual/one"]);
+        assert_eq!(oracle::differences(&of_map, &before, &fleet.snapshot()), [""; 0]);
+
+        // The resource that a sync creates again is another one.
+        fleet.send(&sync("manual", json!({}))).await?;
+        fleet.settle().await?;
+        ensure!(act(&fleet.api, &map, &of_map.confirmation).await?.changed.is_some());
+        Ok(())
+    })
+}
+
+#[test]
+fn the_revocation_of_a_token_is_forecast_and_bound() -> Result<()> {
+    scenario(async {
+        let fleet = UntidyFleet::start().await?;
+        let role = tenant(&fleet, &["get"]).await?;
+        let tokens = format!("{ARGO}/appprojects/tenant/roles/ci/tokens");
+        let id = fleet.list(&tokens).await?[0]["id"].as_str().context("no ID")?.to_owned();
+        let revocation = [delete(format!("{tokens}/{id}"))];
+        let shown = forecast(&fleet.api, &revocation).await?;
+        ensure!(shown.harmful && shown.revocations[0].message.contains(&id) && shown.objects.is_empty(), "{shown:#?}");
+        assert_eq!(shown.revocations[0].objects, ["Role proj:tenant:ci"]);
+        ensure!(act(&fleet.api, &revocation, "").await?.changed.is_some());
+        // The token still works, but may not revoke itself.
+        assert_eq!(forecast(&role, &revocation).await?.refusals[0].code, 403);
+        assert_eq!(act(&fleet.api, &revocation, &shown.confirmation).await?.responses[0].code, 200);
+        ensure!(forecast(&role, &revocation).await.is_err());
+        assert_eq!(forecast(&fleet.api, &revocation).await?.refusals[0].code, 404);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_sync_that_the_planner_would_refuse_is_a_refusal() -> Result<()> {
+    scenario(async {
+        let mut fleet = deployed(&["manual", "field"]).await?;
+        let window = json!({"kind": "deny", "schedule": "* * * * *", "duration": "1h", "applications": ["manual"]});
+        fleet.send(&patch(format!("{ARGO}/appprojects/default"), json!({"spec": {"syncWindows": [window]}}))).await?;
+        fleet.settle().await?;
+        let request = |name| patch(format!("{ARGO}/applications/{name}"), json!({"operation": {"sync": {}}}));
+        let requests = ["field", "manual"].map(request);
+        let shown = forecast(&fleet.api, &requests).await?;
+        assert_eq!(Vec::from_iter(shown.refusals.iter().map(|it| it.request)), [1], "{shown:#?}");
+        ensure!(shown.problems.is_empty() && shown.summary.errors == 0, "{shown:#?}");
+        let result = act(&fleet.api, &requests, &shown.confirmation).await?;
+        assert_eq!(Vec::from_iter(result.responses.iter().map(|it| it.code)), [200, 400]);
+        fleet.settle().await?;
+        let status = fleet.get(&format!("{ARGO}/applications/manual")).await?["status"].take();
+        assert_eq!(status["operationState"]["phase"], "Succeeded", "the result of the last sync stays");
         Ok(())
     })
 }

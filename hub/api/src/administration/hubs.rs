@@ -151,6 +151,10 @@ impl ApiServer {
         let replica = &self.context.replica;
         match action {
             HubAction::Remove => {
+                if let Some(log) = request.rehearsal() {
+                    let message = "the hub leaves the hub cluster, and its data directory can never be used again";
+                    log.add_revocation(format!("Hub {node}"), message.to_owned());
+                }
                 let command = Command::RemoveHub { node };
                 replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
             }

@@ -51,6 +51,14 @@ impl ApiServer {
                         names.join(", ")
                     )));
                 }
+                if let Some(log) = request.rehearsal() {
+                    let message = "kubeconfigs that have only this root certificate stop working";
+                    log.add_revocation("Previous root certificate".to_owned(), message.to_owned());
+                    for name in names {
+                        let message = "the agent is disconnected, and renews its certificate when it reconnects";
+                        log.add_revocation(format!("Cluster {name}"), message.to_owned());
+                    }
+                }
                 trust::finish(state.trust())
             }
         };

@@ -5,7 +5,7 @@ use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_decide::access::{Identity, Origin, Permission, Resource};
 use windlass_decide::hubs::recovery::NOTIFICATIONS_CREDENTIAL;
-use windlass_formats::{json, percent};
+use windlass_formats::{json, percent, time::Millis};
 use windlass_hub_core::{
     State,
     audit::{AuditEvent, AuditOutcome},
@@ -57,6 +57,15 @@ pub(crate) enum CredentialRoute {
 pub(crate) enum TokenHolderPath {
     Account(String),
     Role { project: String, role: String },
+}
+
+impl std::fmt::Display for TokenHolderPath {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Account(name) => write!(f, "Account {name}"),
+            Self::Role { project, role } => write!(f, "Role proj:{project}:{role}"),
+        }
+    }
 }
 
 impl CredentialRoute {
@@ -331,6 +340,13 @@ impl ApiServer {
                 let message = "the primary (non-expiring) token of the account admin cannot be deleted; to replace \
                      it, run `windlass account generate-token -a admin --replace-primary`";
                 return Err(ApiError::bad_request(message));
+            }
+            (0, Some(_)) | (1, _) if let Some(log) = request.rehearsal() => {
+                let token = named.first().map_or_else(
+                    || "the account's primary token".to_owned(),
+                    |it| format!("the token {}, issued at {},", it.id, Millis::from_secs(it.issued_at).rfc3339()),
+                );
+                log.add_revocation(whose.to_string(), format!("requests with {token} are rejected"));
             }
             (0, Some(name)) => vault.edit(author(request), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,
             (1, _) => {

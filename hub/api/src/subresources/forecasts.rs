@@ -6,7 +6,9 @@
 //! Invariant: an action carries out a request only if the forecast that it has just made has accepted that request, and has
 //! no harmful effect beyond the confirmation.
 
+mod effects;
 mod requests;
+mod stored_credentials;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,11 +19,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use windlass_decide::{
     access::PlanAccess,
-    change_plan::{ActionResponse, ActionResult, ActionSpec, BoundForecast, PlanProblem, ProblemType, RequestRefusal},
+    change_plan::{ActionResponse, ActionResult, ActionSpec, PlanProblem, ProblemType, RequestRefusal},
 };
 use windlass_formats::{fair::tenant_of, json};
 
-pub(crate) use self::requests::Confirmed;
+use self::effects::WholeForecast;
+pub(crate) use self::{
+    effects::{EffectLog, HandlerEffect, LiveDeletion},
+    requests::Confirmed,
+};
 use crate::{
     kubernetes::read::off_thread,
     server::{
@@ -47,6 +53,14 @@ struct ActionObject {
     spec: ActionSpec,
 }
 
+/// Some requests, with the result of handling them on a copy of the state.
+struct Rehearsed {
+    spec: ActionSpec,
+    whole: WholeForecast,
+    /// The reason in the `Status` of each refused request that has one, by index. Clients branch on it.
+    reasons: BTreeMap<usize, String>,
+}
+
 /// Handles `POST /apis/windlass.io/v1alpha1/forecasts`.
 pub(crate) fn forecast<'a>(
     api: &'a ApiServer,
@@ -54,8 +68,8 @@ pub(crate) fn forecast<'a>(
     body: Body,
 ) -> BoxFuture<'a, Result<Response<Body>, ApiError>> {
     Box::pin(async move {
-        let (_, bound) = rehearse(api, request, body).await?;
-        respond("Forecast", bound.forecast).await
+        let Rehearsed { whole, .. } = rehearse(api, request, body).await?;
+        respond("Forecast", whole.bound.forecast).await
     })
 }
 
@@ -66,8 +80,10 @@ pub(crate) fn act<'a>(
     body: Body,
 ) -> BoxFuture<'a, Result<Response<Body>, ApiError>> {
     Box::pin(async move {
-        let (spec, BoundForecast { forecast, harms, deletions }) = rehearse(api, request, body).await?;
-        if !harms.are_confirmed_by(&spec.confirmation).map_err(|error| ApiError::bad_request(error.to_string()))? {
+        let Rehearsed { spec, whole, reasons } = rehearse(api, request, body).await?;
+        let is_confirmed = whole.is_confirmed_by(&spec.confirmation);
+        let (forecast, deletions) = (whole.bound.forecast, whole.bound.deletions);
+        if !is_confirmed.map_err(|error| ApiError::bad_request(error.to_string()))? {
             return respond("Action", ActionResult { changed: Some(forecast), responses: Vec::new() }).await;
         }
         let mut refusals: BTreeMap<usize, RequestRefusal> =
@@ -80,7 +96,10 @@ pub(crate) fn act<'a>(
                     if code == StatusCode::FORBIDDEN {
                         api.recorder.enqueue(requests::audit_event(request, inner, Some(&message)));
                     }
-                    let status = json!({"kind": "Status", "status": "Failure", "code": code, "message": message});
+                    let status = json!({
+                        "kind": "Status", "status": "Failure", "code": code, "message": message,
+                        "reason": reasons.get(&index),
+                    });
                     ActionResponse { code, body: status, warnings: Vec::new() }
                 }
                 None => requests::send(api, request, inner, &confirmed).await,
@@ -91,7 +110,7 @@ pub(crate) fn act<'a>(
 }
 
 /// Reads the requests, and returns them with their forecast.
-async fn rehearse(api: &ApiServer, request: &ApiRequest, body: Body) -> Result<(ActionSpec, BoundForecast), ApiError> {
+async fn rehearse(api: &ApiServer, request: &ApiRequest, body: Body) -> Result<Rehearsed, ApiError> {
     require_method(request, &Method::POST)?;
     let tenant = tenant_of(&request.account).to_owned();
     let _turn = api.rehearsals.acquire(&tenant).await;
@@ -102,28 +121,34 @@ async fn rehearse(api: &ApiServer, request: &ApiRequest, body: Body) -> Result<(
     let mut stage = ApiServer::new(ApiContext { replica: replica.clone(), ..api.context.clone() });
     stage.key_groups = api.key_groups.clone();
     let (mut refusals, mut problems) = (Vec::new(), Vec::<PlanProblem>::new());
+    let (mut effects, mut reasons) = (Vec::new(), BTreeMap::new());
     for (index, inner) in spec.requests.iter().enumerate() {
         if requests::is_for_secret(inner) {
             // A refused patch reveals something about the Secret's data, as that of a dry run does.
             api.recorder.record(requests::audit_event(request, inner, None)).await;
         }
+        let log = EffectLog::default();
         let ActionResponse { code, body, warnings } =
-            requests::send(&stage, request, inner, &Confirmed::Rehearsal).await;
+            requests::send(&stage, request, inner, &Confirmed::Rehearsal(log.clone())).await;
         for message in warnings {
             if problems.len() < WARNINGS_MAX && problems.iter().all(|known| known.message != message) {
                 problems.push(PlanProblem { kind: ProblemType::Warning, message, objects: Vec::new(), count: 0 });
             }
         }
-        if !StatusCode::from_u16(code).is_ok_and(|code| code.is_success()) {
+        if StatusCode::from_u16(code).is_ok_and(|code| code.is_success()) {
+            effects.extend(log.take().into_iter().map(|effect| (index, effect)));
+        } else {
+            reasons.insert(index, json::text(&body, &["reason"]).to_owned());
             refusals.push(RequestRefusal { request: index, code, message: json::text(&body, &["message"]).to_owned() });
         }
     }
     let acted = replica.rehearsed().ok_or_else(|| ApiError::internal("a forecast has used the replicated state"))?;
     let access = PlanAccess(api.policies.rights(&live, &request.identity));
+    let revoked = stored_credentials::revocations(&live, acted.state(), &api.context.sealer);
     let mut bound = api.context.backend.forecast((live, acted), access, tenant).await?;
     bound.forecast.refusals = refusals;
     bound.forecast.problems.extend(problems);
-    Ok((spec, bound))
+    Ok(Rehearsed { spec, whole: WholeForecast::new(bound, effects, revoked), reasons })
 }
 
 async fn read_spec(api: &ApiServer, body: Body) -> Result<ActionSpec, ApiError> {

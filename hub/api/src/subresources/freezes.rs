@@ -32,9 +32,8 @@ use crate::{
     },
 };
 
-const SELECTS_NOTHING: &str = "the freeze matches no Application. --selector matches the labels of Applications, and \
-                               --cluster-selector those of their clusters. To freeze Applications that match later, \
-                               pass --allow-empty";
+const SELECTS_NOTHING: &str = "the freeze matches no Application. Check whether the labels belong to Applications or to \
+                               their clusters, or allow labels that match no Application yet";
 
 /// The body of a request that begins a freeze. An unknown field is an error, because ignoring a misspelled filter would
 /// freeze more than intended.
@@ -111,7 +110,7 @@ impl ApiServer {
         let needs_match = !allow_empty && (!freeze.selector.is_empty() || !freeze.cluster_selector.is_empty());
         let view = self.view_of(request, Arc::clone(&state));
         if needs_match && view.guarded(|it| it.selects_nothing(&request.rights, &freeze)) {
-            return Err(rejected(Rejection::Invalid(SELECTS_NOTHING.to_owned())));
+            return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, freezes::EMPTY_SELECTION, SELECTS_NOTHING));
         }
         let id = hex::encode(&replica.random_bytes::<4>()?);
         let command = FreezeCommand::begin(id.clone(), freeze);

@@ -261,6 +261,14 @@ impl ApiServer {
             objects.sort_by(|a, b| (&a.key, b.modified).cmp(&(&b.key, a.modified)));
             objects.dedup_by(|a, b| a.key == b.key);
         }
+        // Without a namespace, the request may also name a cluster-scoped object that a managed resource owns.
+        let is_named = |object: &LiveObject| object.key.kind == only.kind && object.key.name == only.name;
+        if !exact && !only.kind.is_empty() && !only.name.is_empty() && !objects.iter().any(is_named) {
+            let request = |of| AskRequest::Live { of, keys: vec![only.clone()] };
+            if let Ok(response) = self.request_from_agent(api_request, namespace, name, only, request).await {
+                objects.extend(response.live_objects().await.unwrap_or_default());
+            }
+        }
         let fits = |pattern: &str, field: &str| pattern.is_empty() || pattern == field;
         let chosen = objects.into_iter().filter(|object| {
             let key = &object.key;

@@ -8,8 +8,8 @@ use windlass_decide::{agents::rules::access::masked_annotations, status::wording
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
-    application_status::ApplicationStatus, ids::NamespacedName, repository_url::restore_passwords, resource::Kind,
-    secrets, status::conditions,
+    application_status::ApplicationStatus, ids::NamespacedName, manifest::ResourceKey,
+    repository_url::restore_passwords, resource::Kind, secrets, status::conditions,
 };
 
 use super::audit::number;
@@ -90,7 +90,8 @@ fn as_deployed(key: &ObjectKey, application: &Value, id: u64) -> Result<Value, A
 
 impl ApiServer {
     /// Handles `.../applications/NAME/manifests`. `GET` returns the manifests of the stored Application, and `POST`
-    /// renders the Application in the body. `?revision=` selects another revision, and `?history=` an entry of the history.
+    /// renders the Application in the body. `?revision=` selects another revision, and `?history=` an entry of the history,
+    /// whose manifests get the destination namespace.
     pub(crate) async fn manifests(
         &self,
         request: &ApiRequest,
@@ -126,7 +127,13 @@ impl ApiServer {
                 rendered = stored_revision(&state, &key, record, status)?;
             }
             if let Some(id) = history {
-                backend.preview(&name, as_deployed(&key, &application, id)?, "").await?
+                let (mut items, warnings) = backend.preview(&name, as_deployed(&key, &application, id)?, "").await?;
+                let kinds = self.cluster_kinds(&state, &name).await?;
+                if let Some(namespace) = json::at(&application, &["spec", "destination", "namespace"]) {
+                    let unplaced = items.iter_mut().filter(|item| kinds.lacks_namespace(&ResourceKey::of(item)));
+                    unplaced.for_each(|item| json::set(item, &["metadata", "namespace"], namespace.clone()));
+                }
+                (items, warnings)
             } else if revision.is_empty() || is_stored {
                 (backend.manifests(&name).await?, Vec::new())
             } else {

@@ -1,6 +1,6 @@
 //! The `.../rollouts/NAME/diff` endpoint. It reports the changes that an approval of the Rollout would deploy.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::body::Body;
 use http::{Response, StatusCode};
@@ -40,7 +40,17 @@ impl ApiServer {
         // A Rollout without gates releases all its changes at once, so none of them is waiting.
         let changes = RolloutView::find(&state, &key.name).map(|view| view.pending_changes()).unwrap_or_default();
         self.authorize_manifests(request, &state, &changes)?;
-        let diff = self.compare(state, changes).await?;
+        let destinations: BTreeMap<_, _> = changes
+            .iter()
+            .map(|it| (it.application.to_string(), (it.application.clone(), it.to.placement.namespace.clone())))
+            .collect();
+        let mut diff = self.compare(Arc::clone(&state), changes).await?;
+        for group in &mut diff.groups {
+            let Some((example, namespace)) = destinations.get(&group.example) else { continue };
+            let kinds = self.cluster_kinds(&state, example).await?;
+            let unplaced = group.resources.iter_mut().filter(|it| kinds.lacks_namespace(&it.key));
+            unplaced.for_each(|it| it.key.namespace.clone_from(namespace));
+        }
         let metadata = json!({"namespace": key.name.namespace, "name": key.name.name});
         Ok(json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutDiff", "metadata": metadata, "status": diff}))
     }

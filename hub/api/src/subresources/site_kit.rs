@@ -56,6 +56,10 @@ impl ApiServer {
                      `windlass key-group rotate` for the kit's key groups"
                 ))
             })?;
+            if let Some(log) = request.rehearsal() {
+                let message = format!("no agent can enrol with the kit {}", kit.id.short());
+                log.add_revocation(object.to_string(), message);
+            }
             (kit.id, is_revocation.then_some(KitChange::Revoke { id: kit.id }))
         } else {
             require_method(request, &Method::POST)?;

@@ -18,6 +18,7 @@ use windlass_model::{
     resource::{FieldError, Kind},
 };
 
+use super::forecasts::HandlerEffect;
 use crate::server::{
     body,
     entry::{ApiRequest, ApiServer, require_method},
@@ -105,11 +106,15 @@ impl ApiServer {
         let suffix: String = rollout_uid.chars().filter(char::is_ascii_hexdigit).take(10).collect();
         // Leave room for the suffix within the limit of 253 characters for a name.
         let stem: String = key.name.name.chars().take(240).collect();
+        let rollout = NamespacedName::new(key.name.namespace.as_str(), format!("{stem}-{suffix}"));
+        if let Some(log) = request.rehearsal() {
+            log.add(HandlerEffect::OwnRollout(rollout.clone()));
+        }
         let command = Command::Undelete {
             set: key.clone(),
             set_uid: uid.to_owned(),
             applications: applications.clone(),
-            rollout: NamespacedName::new(key.name.namespace.as_str(), format!("{stem}-{suffix}")),
+            rollout,
             rollout_uid,
         };
         let precondition = Precondition::Object { key: key.clone(), uid: uid.to_owned(), revision: None };

@@ -20,8 +20,9 @@ use super::{
     trusted,
 };
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
     failure::Failure,
+    forecast::{WriteFlags, Writer},
     output::{ListFormat, Output},
 };
 
@@ -64,6 +65,8 @@ pub(crate) enum Cert {
         host: String,
         #[command(flatten)]
         filter: Filter,
+        #[command(flatten)]
+        write: WriteFlags,
     },
 }
 
@@ -124,7 +127,7 @@ pub(crate) async fn run(client: &Client, command: Cert, output: &mut Output) -> 
             };
             list::print(output, format, &columns, shown, |one| text(one, "serverName"), row)
         }
-        Cert::Rm { host, filter } => remove(client, &host, &filter, output).await,
+        Cert::Rm { host, filter, write } => Box::pin(remove(write.writer(client, output), &host, &filter)).await,
     }
 }
 
@@ -187,7 +190,8 @@ async fn find(client: &Client, pattern: &str, filter: &Filter) -> Result<Vec<Val
     Ok(found)
 }
 
-async fn remove(client: &Client, pattern: &str, filter: &Filter, output: &mut Output) -> Result<()> {
+async fn remove(mut writer: Writer<'_>, pattern: &str, filter: &Filter) -> Result<()> {
+    let client = writer.client;
     if pattern == "*" {
         return Err(Failure::usage(
             "the pattern * would remove all keys and certificates: specify a host name or a narrower pattern",
@@ -197,13 +201,19 @@ async fn remove(client: &Client, pattern: &str, filter: &Filter, output: &mut Ou
     let found = find(client, pattern, filter).await?;
     ensure!(!found.is_empty(), "no SSH key or TLS certificate matches {pattern}: see `windlass cert list`");
     let ssh = |data: &mut ConfigData| Ok(certificates::remove_host_keys(data, |key| filter.ssh(pattern, key)));
-    trusted::edit(client, KNOWN_HOSTS_CONFIG_MAP, ssh).await?;
     let https = |data: &mut ConfigData| {
         data.retain(|host, _| !filter.https(pattern, host));
         Ok(())
     };
-    trusted::edit(client, TLS_CERTS_CONFIG_MAP, https).await?;
+    if writer.is_reviewing() {
+        let (of_ssh, _) = trusted::request(client, KNOWN_HOSTS_CONFIG_MAP, ssh).await?;
+        let (of_https, ()) = trusted::request(client, TLS_CERTS_CONFIG_MAP, https).await?;
+        writer.review(&Vec::from_iter(of_ssh.into_iter().chain(of_https))).await?;
+    }
+    let mut send = async |request: &WriteRequest| writer.send(request).await;
+    trusted::edit_with(client, KNOWN_HOSTS_CONFIG_MAP, ssh, &mut send).await?;
+    trusted::edit_with(client, TLS_CERTS_CONFIG_MAP, https, &mut send).await?;
     found.iter().try_for_each(|one| {
-        output.line(format!("Removed cert for {} of type {}", one["serverName"], one["certSubType"]))
+        writer.output.line(format!("Removed cert for {} of type {}", one["serverName"], one["certSubType"]))
     })
 }

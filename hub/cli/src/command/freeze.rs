@@ -5,10 +5,11 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use serde_json::{Value, json};
+use windlass_decide::rollouts::freezes::EMPTY_SELECTION;
 use windlass_formats::{json, percent};
 
 use crate::{
-    client::{Client, WriteRequest},
+    client::{ApiError, Client, WriteRequest},
     command::list::{self, Columns},
     failure::Failure,
     forecast::WriteFlags,
@@ -17,6 +18,9 @@ use crate::{
 };
 
 const FREEZES_PATH: &str = "/apis/windlass.io/v1alpha1/freezes";
+const SELECTS_NOTHING: &str = "the freeze matches no Application. --selector matches the labels of Applications, and \
+                               --cluster-selector those of their clusters. To freeze Applications that match later, \
+                               pass --allow-empty";
 /// The interval and the number of the requests with which `freeze` waits for connected agents to confirm.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
 const CONFIRMATION_POLLS_MAX: usize = 12;
@@ -99,7 +103,12 @@ pub(crate) async fn run(client: &Client, options: Freeze, output: &mut Output) -
         json::set(&mut request, &["allowEmpty"], json!(true));
     }
     let request = WriteRequest::post(FREEZES_PATH, request);
-    let created = write.writer(client, output).with_format(format).send(&request).await??;
+    let created = match write.writer(client, output).with_format(format).send(&request).await? {
+        Err(ApiError::Refused { reason, .. }) if reason == EMPTY_SELECTION => {
+            return Err(Failure::new(SELECTS_NOTHING).into());
+        }
+        created => created?,
+    };
     let freeze = await_agents(client, created).await;
     if application_count(&freeze) == 0 {
         output.print_message("Warning: no Application matches the freeze yet");

@@ -17,7 +17,8 @@ use super::{
     trusted,
 };
 use crate::{
-    client::Client,
+    client::{Client, WriteRequest},
+    forecast::WriteFlags,
     output::{Document, ListFormat, Output, clean},
 };
 
@@ -49,6 +50,8 @@ pub(crate) enum Gpg {
     Rm {
         /// ID or fingerprint of the key
         key: String,
+        #[command(flatten)]
+        write: WriteFlags,
     },
 }
 
@@ -67,8 +70,10 @@ pub(crate) async fn run(client: &Client, command: Gpg, output: &mut Output) -> R
             let found = keys(client, output).await?.into_iter().find(|known| known.has_id(&key));
             print(&found.with_context(|| absent(&key))?, format, output)
         }
-        Gpg::Rm { key } => {
-            let is_removed = trusted::edit(client, GPG_KEYS_CONFIG_MAP, |data| remove(data, &key)).await?;
+        Gpg::Rm { key, write } => {
+            let mut writer = write.writer(client, output);
+            let send = async |request: &WriteRequest| writer.send(request).await;
+            let is_removed = trusted::edit_with(client, GPG_KEYS_CONFIG_MAP, |data| remove(data, &key), send).await?;
             ensure!(is_removed, absent(&key));
             output.line(format!("Deleted key with key ID {key}"))
         }

@@ -14,6 +14,7 @@ use crate::{
     client::Client,
     command::list::{self, Columns},
     failure::Failure,
+    forecast::WriteFlags,
     output::{Document, ListFormat, Output},
 };
 
@@ -118,9 +119,8 @@ pub(crate) struct Rm {
     /// Project of the repository, if the URL is registered in several projects
     #[arg(long)]
     project: Option<String>,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 const TYPE: SecretType = SecretType::Repository;
@@ -249,17 +249,14 @@ fn refuse_wider_scope(entries: &[RepositoryEntry], url: &str) -> Result<(), Fail
 
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
     let entries = repository::entries(client, TYPE).await?;
+    let (writer, mut removed) = (options.write.writer(client, output), Vec::new());
     for url in &options.urls {
         let entry = find(&entries, url, options.project.as_deref())?;
         let url = without_password(url);
-        if !options.yes && !output.confirm_deletion(&format!("Are you sure you want to remove repository '{url}'?"))? {
-            output.print_message(format!("cancelled: repository {url} was not removed"));
-            continue;
-        }
-        repository::delete(client, entry).await?;
-        output.line(format!("Repository '{url}' removed"))?;
+        writer.require_yes(&format!("Are you sure you want to remove repository '{url}'?"))?;
+        removed.push((entry, url));
     }
-    Ok(())
+    repository::delete(writer, &removed, "Repository").await
 }
 
 /// Returns the registered repository with this URL and, if specified, project. Fails unless exactly one matches.

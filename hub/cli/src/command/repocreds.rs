@@ -13,6 +13,7 @@ use crate::{
     client::Client,
     command::list::{self, Columns},
     failure::Failure,
+    forecast::WriteFlags,
     output::{ListFormat, Output},
 };
 
@@ -66,9 +67,8 @@ pub(crate) struct Rm {
     /// Project of the credentials, if several have the URL prefix
     #[arg(long)]
     project: Option<String>,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 const TYPE: SecretType = SecretType::CredentialTemplate;
@@ -125,6 +125,7 @@ async fn add(client: &Client, mut options: Add, output: &mut Output) -> Result<(
 
 async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()> {
     let entries = repository::entries(client, TYPE).await?;
+    let (writer, mut removed) = (options.write.writer(client, output), Vec::new());
     for url in &options.urls {
         let (found, url) = (find(&entries, url, options.project.as_deref()), without_password(url));
         let Some(entry) = found else {
@@ -132,16 +133,10 @@ async fn remove(client: &Client, options: Rm, output: &mut Output) -> Result<()>
                 Failure::new(format!("there are no credentials for {url}: see `windlass repocreds list -o wide`, and pass --project for those of a project")).into()
             );
         };
-        if !options.yes
-            && !output.confirm_deletion(&format!("Are you sure you want to remove the credentials for '{url}'?"))?
-        {
-            output.print_message(format!("cancelled: the credentials for {url} were not removed"));
-            continue;
-        }
-        repository::delete(client, entry).await?;
-        output.line(format!("Repository credentials for '{url}' removed"))?;
+        writer.require_yes(&format!("Are you sure you want to remove the credentials for '{url}'?"))?;
+        removed.push((entry, url));
     }
-    Ok(())
+    repository::delete(writer, &removed, "Repository credentials for").await
 }
 
 /// Returns the template with exactly this URL. Another spelling may be a separate template, such as one for Helm next

@@ -17,8 +17,9 @@ use windlass_model::{
 };
 
 use crate::{
-    client::{Client, Query, path},
+    client::{Client, Query, WriteRequest, path},
     failure::Failure,
+    forecast::Writer,
     output::Output,
     secret_input,
 };
@@ -219,12 +220,19 @@ pub(super) async fn replace(client: &Client, known: &RepositoryEntry, fields: &S
     Ok(())
 }
 
-/// Deletes the Secret of an entry.
-pub(super) async fn delete(client: &Client, entry: &RepositoryEntry) -> Result<()> {
-    let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
-    client
-        .delete(&path(Kind::Secret, Some(client.control_namespace().await?), Some(&entry.secret_name)), &body)
-        .await?;
+/// Deletes the Secrets of some entries after one review. `noun` begins the line that reports each of them.
+pub(super) async fn delete(mut writer: Writer<'_>, entries: &[(&RepositoryEntry, String)], noun: &str) -> Result<()> {
+    let namespace = writer.client.control_namespace().await?;
+    let request = |(entry, _): &(&RepositoryEntry, String)| {
+        let body = json!({"kind": "DeleteOptions", "apiVersion": "v1"});
+        WriteRequest::delete(path(Kind::Secret, Some(namespace), Some(&entry.secret_name)), body)
+    };
+    let requests: Vec<WriteRequest> = entries.iter().map(request).collect();
+    writer.review(&requests).await?;
+    for ((_, url), request) in entries.iter().zip(&requests) {
+        writer.send(request).await??;
+        writer.output.line(format!("{noun} '{url}' removed"))?;
+    }
     Ok(())
 }
 

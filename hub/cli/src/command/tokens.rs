@@ -8,7 +8,8 @@ use windlass_model::resource::Kind;
 
 use super::list::{self, Columns};
 use crate::{
-    client::{Client, path},
+    client::{Client, WriteRequest, path},
+    forecast::{WriteFlags, Writer},
     output::{ListFormat, Output},
     view,
 };
@@ -82,9 +83,8 @@ pub(crate) struct DeleteToken {
     of: OfRole,
     /// ID of the token, or its issue time as a Unix timestamp
     id: String,
-    /// Accepted for compatibility; this command never prompts for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 pub(crate) async fn create_for_role(client: &Client, options: CreateToken, output: &mut Output) -> Result<()> {
@@ -108,7 +108,7 @@ pub(crate) async fn list_of_role(client: &Client, options: ListTokens, output: &
 }
 
 pub(crate) async fn delete_of_role(client: &Client, options: DeleteToken, output: &mut Output) -> Result<()> {
-    revoke(client, &options.of.tokens(client).await?, &options.id, output).await
+    revoke(options.write.writer(client, output), &options.of.tokens(client).await?, &options.id).await
 }
 
 /// Revokes all tokens of a role before the role is deleted.
@@ -123,9 +123,9 @@ pub(crate) async fn revoke_all_of_role(client: &Client, project: &str, role: &st
     Ok(())
 }
 
-pub(crate) async fn revoke(client: &Client, tokens: &str, id: &str, output: &mut Output) -> Result<()> {
-    client.delete(&format!("{tokens}/{}", percent::encode(id)), &json!({})).await?;
-    output.line(format!("token '{id}' deleted"))
+pub(crate) async fn revoke(mut writer: Writer<'_>, tokens: &str, id: &str) -> Result<()> {
+    writer.send(&WriteRequest::delete(format!("{tokens}/{}", percent::encode(id)), json!({}))).await??;
+    writer.output.line(format!("token '{id}' deleted"))
 }
 
 /// Returns the table cells of a token: its ID, issue time and expiry time.

@@ -5,7 +5,7 @@ use windlass_decide::change_plan::{
     ResourceAction,
 };
 
-use super::wording::{self, Line, count};
+use super::wording::{self, Creation, Line, count};
 use crate::{client::WriteRequest, output::clean, view};
 
 /// The maximum number of created and updated resources that a group names. More would scroll its deletions away.
@@ -18,7 +18,7 @@ pub(super) fn has_only_objects(forecast: &Forecast) -> bool {
 }
 
 /// Returns the text of the forecast of `requests`, without a final newline.
-pub(super) fn render(forecast: &Forecast, requests: &[WriteRequest]) -> String {
+pub(super) fn render(forecast: &Forecast, requests: &[WriteRequest], creation: Creation) -> String {
     let notes = |notes: &[ForecastNote]| notes.iter().map(note).collect();
     let problems = |kind| forecast.problems.iter().filter(|it| it.kind == kind).map(wording::problem).collect();
     let objects = forecast
@@ -32,7 +32,7 @@ pub(super) fn render(forecast: &Forecast, requests: &[WriteRequest]) -> String {
     });
     let titled = |title: &str, lines: Vec<Line>| (Line::default().text(title), lines);
     let mut sections = vec![titled("Objects on the hub", objects.collect())];
-    sections.extend(forecast.groups.iter().rev().map(group));
+    sections.extend(forecast.groups.iter().rev().map(|it| group(it, creation)));
     sections.push(titled("Not listed", unlisted(forecast)));
     sections
         .extend(wording::PROBLEM_TYPES.iter().rev().map(|it: &ProblemType| titled(wording::title(*it), problems(*it))));
@@ -49,7 +49,11 @@ pub(super) fn render(forecast: &Forecast, requests: &[WriteRequest]) -> String {
         text.push('\n');
     }
     let is_unchanged = forecast.groups.is_empty() && !forecast.summary.may_change() && forecast.summary.errors == 0;
-    text + &if is_unchanged { "No Application changes.".to_owned() } else { wording::totals(&forecast.summary) }
+    text + &if is_unchanged {
+        "No Application changes.".to_owned()
+    } else {
+        wording::totals_with(&forecast.summary, creation)
+    }
 }
 
 const fn verb(action: ApplicationAction) -> &'static str {
@@ -60,9 +64,11 @@ const fn verb(action: ApplicationAction) -> &'static str {
     }
 }
 
-fn group(group: &ForecastGroup) -> (Line, Vec<Line>) {
+fn group(group: &ForecastGroup, creation: Creation) -> (Line, Vec<Line>) {
     let (applications, clusters) = (count(group.count, "Application"), count(group.clusters, "cluster"));
-    let mut title = Line::default().text(format!("{} {applications} on {clusters}", verb(group.action)));
+    let is_restored = creation == Creation::Restore && group.action == ApplicationAction::Create;
+    let verb = if is_restored { "Restore" } else { verb(group.action) };
+    let mut title = Line::default().text(format!("{verb} {applications} on {clusters}"));
     if !group.revision.is_empty() {
         title = title.text(", at revision ").quote(view::brief(&group.revision));
     }

@@ -16,6 +16,14 @@ pub(super) const PROBLEM_TYPES: [ProblemType; 6] = [
     ProblemType::Existing,
 ];
 
+/// The verb for an Application that does not exist, or is being deleted, and would exist afterwards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Creation {
+    #[default]
+    Create,
+    Restore,
+}
+
 /// A line of text. Parts that come from Git or from the hub are kept apart, so that each format can quote them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Line(Vec<Part>);
@@ -108,6 +116,11 @@ pub(crate) const fn condition(action: ResourceAction) -> &'static str {
 }
 
 pub(crate) fn totals(summary: &PlanSummary) -> String {
+    totals_with(summary, Creation::Create)
+}
+
+pub(super) fn totals_with(summary: &PlanSummary, creation: Creation) -> String {
+    let create = if creation == Creation::Restore { "restore" } else { "create" };
     let PlanSummary { created, updated, deleted, data_deletions, errors, approvals_required, not_planned } = *summary;
     let extras = [
         (errors, format!(" {}.", count(errors, "error"))),
@@ -116,5 +129,5 @@ pub(crate) fn totals(summary: &PlanSummary) -> String {
         (not_planned, format!(" {} not planned.", count(not_planned, "object"))),
     ];
     let extras: String = extras.into_iter().filter(|(number, _)| *number > 0).map(|(_, text)| text).collect();
-    format!("Applications: {created} to create, {updated} to update, {deleted} to delete.{extras}")
+    format!("Applications: {created} to {create}, {updated} to update, {deleted} to delete.{extras}")
 }

@@ -13,7 +13,7 @@ const SET: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets/
 const QUESTION: &str = "[y/N]";
 
 /// A command for each way in which requests reach the writer.
-const COMMANDS: [&str; 25] = [
+const COMMANDS: [&str; 32] = [
     "app create n --repo https://git/x --path n --dest-name c --validate=false",
     "app create a --repo https://git/x --path n --dest-name c --validate=false --upsert",
     "app set a --revision v2 --validate=false",
@@ -21,6 +21,7 @@ const COMMANDS: [&str; 25] = [
     "app rollback a 1",
     "app confirm-deletion a",
     "app undelete a",
+    "app delete-resource a --kind ConfigMap --all",
     "app delete a b",
     "appset delete s",
     "appset approve s",
@@ -38,18 +39,30 @@ const COMMANDS: [&str; 25] = [
     "proj role delete p r",
     "proj windows delete p 0",
     "proj trust p",
+    "proj role delete-token p r t",
+    "account delete-token --account ci t",
+    "repo rm https://git/x",
+    "hub remove 2",
+    "hub rotate-root --finish",
+    "airgap revoke-kit --cluster c",
     "proj delete p",
 ];
 
 async fn fleet() -> Hub {
     let mut deployed = app("a", "OutOfSync", "Healthy");
     deployed["status"]["history"] = json!([{"id": 1, "revision": "1111111"}]);
+    deployed["status"]["resources"] = json!(["x", "y"].map(|name| json!({"kind": "ConfigMap", "name": name})));
     let hub = hub(idle, &[deployed, app("b", "OutOfSync", "Healthy")]).await;
     hub.put(CLUSTER, json!({"metadata": {"name": "c"}}));
     let spec = json!({"roles": [{"name": "r"}], "syncWindows": [{"kind": "deny"}]});
     hub.put(PROJECT, json!({"metadata": {"namespace": "argocd", "name": "p"}, "spec": spec}));
     let annotations = json!({windlass_model::resource::WITHHELD_ANNOTATION: "1"});
     hub.put(SET, json!({"metadata": {"name": "s", "annotations": annotations}}));
+    let metadata = json!({"name": "x", "labels": {"argocd.argoproj.io/secret-type": "repository"}});
+    hub.put(
+        "/api/v1/namespaces/argocd/secrets/x",
+        json!({"metadata": metadata, "data": {"url": "aHR0cHM6Ly9naXQveA=="}}),
+    );
     hub
 }
 
@@ -221,4 +234,17 @@ async fn a_lost_destination_needs_a_confirmation_even_in_a_script() {
     assert_eq!(on_terminal(&hub, line, "n\n").await.stderr.matches(QUESTION).count(), 1);
     assert!(hub.writes().is_empty());
     assert_eq!(run(&hub, &format!("{line} --yes")).await.code, 0);
+}
+
+#[tokio::test]
+async fn an_undeletion_reads_as_a_restore() {
+    let group = json!({"action": "Create", "count": 1, "clusters": 1, "resources": [], "applications": []});
+    let created = "app create n --repo https://git/x --path n --dest-name c --validate=false";
+    for (line, verb) in [("app undelete a", "Restore"), ("appset undelete s a", "Restore"), (created, "Create")] {
+        let hub = fleet().await;
+        hub.set_forecasts(&[json!({"summary": {"created": 1}, "groups": [group]})]);
+        let text = run(&hub, &format!("{line} --dry-run")).await.stdout;
+        let total = format!("1 to {}", verb.to_lowercase());
+        assert!(text.starts_with(&format!("{verb} 1 Application")) && text.contains(&total), "{line}: {text}");
+    }
 }

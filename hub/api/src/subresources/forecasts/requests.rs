@@ -11,13 +11,15 @@ use windlass_formats::json;
 use windlass_hub_core::{State, audit::AuditEvent, command::Write};
 use windlass_model::{confirmed_deletions::ConfirmedDeletions, ids::NamespacedName, resource::Kind};
 
+use super::effects::{EffectLog, HandlerEffect};
 use crate::{
     argo,
+    authentication::CredentialRoute,
     server::{
         entry::{ApiRequest, ApiServer},
         error::ApiError,
         response::Warnings,
-        route::{FleetRoute, Route},
+        route::{FleetRoute, HubAction, LiveSubresource, Route},
         slots::RequestSlot,
     },
 };
@@ -25,19 +27,25 @@ use crate::{
 /// The request extension of a request that is part of a forecast or an action.
 #[derive(Clone, Debug)]
 pub(crate) enum Confirmed {
-    Rehearsal,
+    Rehearsal(EffectLog),
     /// The resources that the manual sync of each Application may delete or recreate.
     Deletions(Arc<BTreeMap<NamespacedName, ConfirmedDeletions>>),
 }
 
+impl ApiRequest {
+    /// Returns the log for the handler's own effects, if the request is only rehearsed.
+    pub(crate) const fn rehearsal(&self) -> Option<&EffectLog> {
+        match &self.confirmed {
+            Some(Confirmed::Rehearsal(log)) => Some(log),
+            Some(Confirmed::Deletions(_)) | None => None,
+        }
+    }
+}
+
 impl Confirmed {
-    /// Limits the manual sync that a write requests to the confirmed deletions.
+    /// Limits the manual sync that a write requests to the confirmed deletions. A rehearsal only records the request.
     pub(crate) fn bind(&self, state: &State, write: &mut Write) {
-        let (Self::Deletions(confirmed), Write::Create { key, body, .. } | Write::Replace { key, body, .. }) =
-            (self, write)
-        else {
-            return;
-        };
+        let (Write::Create { key, body, .. } | Write::Replace { key, body, .. }) = write else { return };
         let Some(mut object) = serde_json::from_str::<Value>(body).ok().filter(|_| key.kind == Kind::Application)
         else {
             return;
@@ -49,6 +57,10 @@ impl Confirmed {
         if requested.is_none() || requested == stored.as_ref().and_then(|stored| stored.get("operation")) {
             return;
         }
+        let confirmed = match self {
+            Self::Rehearsal(log) => return log.add(HandlerEffect::SyncRequest(key.name.clone())),
+            Self::Deletions(confirmed) => confirmed,
+        };
         // A sync that the forecast has refused may delete nothing, should it start after all.
         let value = confirmed.get(&key.name).cloned().unwrap_or_else(|| ConfirmedDeletions::of([])).to_info_value();
         let mut info = json::at(&object, &["operation", "info"]).and_then(Value::as_array).cloned().unwrap_or_default();
@@ -59,30 +71,39 @@ impl Confirmed {
     }
 }
 
-/// Returns whether a handler changes nothing except through its server's replica. Any other would act in a forecast.
+/// Returns whether a handler changes nothing except through its server's replica, or else stops at an [`EffectLog`]. Any
+/// other would act in a forecast.
 fn is_supported(method: &Method, path: &str) -> bool {
     if ![Method::POST, Method::PUT, Method::PATCH, Method::DELETE].contains(method) {
         return false;
     }
     if let Some(segments) = argo::path(path) {
-        return matches!(
-            segments.iter().map(String::as_str).collect::<Vec<_>>().as_slice(),
+        return match segments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
             ["applications" | "applicationsets" | "projects" | "clusters"]
-                | ["applications" | "applicationsets" | "projects" | "clusters", _]
-                | ["applications", _, "spec" | "sync" | "rollback" | "operation"]
-        );
+            | ["applications" | "applicationsets" | "projects" | "clusters", _]
+            | ["applications", _, "spec" | "sync" | "rollback" | "operation"] => true,
+            ["repositories" | "repocreds", _] => method == Method::DELETE,
+            _ => false,
+        };
     }
-    matches!(
-        Route::of(path),
+    match Route::of(path) {
+        Some(
+            Route::Live { part: LiveSubresource::ManagedResources, .. }
+            | Route::Credential(CredentialRoute::Tokens(_, Some(_)))
+            | Route::SiteKit { .. },
+        ) => method == Method::DELETE,
         Some(
             Route::Resource(_)
-                | Route::Freezes(_)
-                | Route::Undelete { .. }
-                | Route::CancelDeletion { .. }
-                | Route::JoinToken { .. }
-                | Route::Fleet(FleetRoute::Token(_) | FleetRoute::Approve(_) | FleetRoute::Reject(_))
-        )
-    )
+            | Route::HubAction { action: HubAction::Remove, .. }
+            | Route::HubTrust(_)
+            | Route::Freezes(_)
+            | Route::Undelete { .. }
+            | Route::CancelDeletion { .. }
+            | Route::JoinToken { .. }
+            | Route::Fleet(FleetRoute::Token(_) | FleetRoute::Approve(_) | FleetRoute::Reject(_)),
+        ) => true,
+        _ => false,
+    }
 }
 
 fn without_query(inner: &ActionRequest) -> &str {

@@ -17,7 +17,7 @@ use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::replica::Replica;
 use windlass_model::{
     application_status::{ApplicationStatus, ConditionView},
-    ids::{Digest, NamespacedName},
+    ids::NamespacedName,
     live_object::LiveObject,
     manifest::ResourceKey,
     permitted::Permitted,
@@ -27,7 +27,7 @@ use windlass_model::{
 use windlass_protocol::{
     ask::{
         ActionOffer, AskError, AskFailure, AskRequest, AskScope, LogLine, ObjectChange, RequestedApplication, TreeNode,
-        involved_object,
+        TreeRecord, UnlistedKind, involved_object,
     },
     message::Detail,
     terminal::{TerminalEvent, TerminalId, TerminalInput},
@@ -123,25 +123,12 @@ impl ApiServer {
         object: &ResourceKey,
         request: impl FnOnce(RequestedApplication) -> AskRequest,
     ) -> Result<AgentResponse, ApiError> {
-        let (state, _) = self.read_state(None).await?;
         let application = NamespacedName::new(namespace, name);
-        let placement = Placement::of(&state, &application).ok_or_else(|| not_assigned(&state, &application))?;
-        let request = request(RequestedApplication { application: application.clone(), uid: placement.uid.clone() });
-        // Deleting a resource ends the wait of the Application's deletion for it.
-        if placement.is_ending && !matches!(request, AskRequest::Change { change: ObjectChange::Delete { .. }, .. }) {
-            return Err(not_assigned(&state, &application));
+        let (placement, ScopedRequest { request, scope }) =
+            self.admit_for_agent(api_request, &application, request).await?;
+        if request.writes() && api_request.rehearsal().is_some() {
+            return Err(ApiError::internal("a forecast has tried to write to a cluster"));
         }
-        let detail = state.on_agent(&application).and_then(|assignment| assignment.receipt.as_ref()?.detail);
-        // The Application may have moved to another project since the route was authorized.
-        let view = self.view_of(api_request, state);
-        if !api_request.has_permission(
-            &view.guarded(|objects| objects.on_application(Resource::Applications, "get", &application)),
-        ) {
-            return Err(ApiError::not_found(&ObjectKey::application(&application)));
-        }
-        let reported = self.reported_objects(detail).await?;
-        let scope = placement.access.check(&request, &reported);
-        let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
         let (cluster, asking) = (&placement.cluster, request.name());
         tracing::info!(
             subject = api_request.subject,
@@ -162,8 +149,49 @@ impl ApiServer {
         Ok(AgentResponse { parts, application, placement, replica: self.context.replica.clone() })
     }
 
-    /// Returns the keys of the resources in an agent's status report.
-    async fn reported_objects(&self, detail: Option<Digest>) -> Result<Vec<ResourceKey>, ApiError> {
+    /// Checks a request as [`Self::request_from_agent`] does, without sending it. Returns the UID of the Cluster.
+    pub(super) async fn check_agent_request(
+        &self,
+        api_request: &ApiRequest,
+        application: &NamespacedName,
+        request: impl FnOnce(RequestedApplication) -> AskRequest,
+    ) -> Result<String, ApiError> {
+        Ok(self.admit_for_agent(api_request, application, request).await?.0.cluster)
+    }
+
+    async fn admit_for_agent(
+        &self,
+        api_request: &ApiRequest,
+        application: &NamespacedName,
+        request: impl FnOnce(RequestedApplication) -> AskRequest,
+    ) -> Result<(Placement, ScopedRequest), ApiError> {
+        let (state, _) = self.read_state(None).await?;
+        let placement = Placement::of(&state, application).ok_or_else(|| not_assigned(&state, application))?;
+        let request = request(RequestedApplication { application: application.clone(), uid: placement.uid.clone() });
+        // Deleting a resource ends the wait of the Application's deletion for it.
+        if placement.is_ending && !matches!(request, AskRequest::Change { change: ObjectChange::Delete { .. }, .. }) {
+            return Err(not_assigned(&state, application));
+        }
+        // The Application may have moved to another project since the route was authorized.
+        let view = self.view_of(api_request, std::sync::Arc::clone(&state));
+        if !api_request
+            .has_permission(&view.guarded(|objects| objects.on_application(Resource::Applications, "get", application)))
+        {
+            return Err(ApiError::not_found(&ObjectKey::application(application)));
+        }
+        let reported = self.reported_objects(&state, application).await?;
+        let scope = placement.access.check(&request, &reported);
+        let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
+        Ok((placement, ScopedRequest { request, scope }))
+    }
+
+    /// Returns the keys of the resources in the last status report of an Application's agent.
+    pub(crate) async fn reported_objects(
+        &self,
+        state: &State,
+        application: &NamespacedName,
+    ) -> Result<Vec<ResourceKey>, ApiError> {
+        let detail = state.on_agent(application).and_then(|assignment| assignment.receipt.as_ref()?.detail);
         let backend = std::sync::Arc::clone(&self.context.backend);
         off_thread(move || {
             let text = detail.and_then(|digest| backend.detail(&digest));
@@ -210,10 +238,17 @@ impl AgentResponse {
     }
 
     /// Returns the resource tree nodes that the project permits, excluding the dependents of nodes that it does not
-    /// permit.
-    pub(super) async fn tree(self) -> Result<Vec<TreeNode>, ApiError> {
-        let (nodes, permitted) = self.records().await?;
-        Ok(permitted_nodes(nodes, &permitted))
+    /// permit, and the kinds that the agent could not list.
+    pub(super) async fn tree(self) -> Result<(Vec<TreeNode>, Vec<UnlistedKind>), ApiError> {
+        let (records, permitted) = self.records::<TreeRecord>().await?;
+        let (mut nodes, mut kinds) = (Vec::new(), Vec::new());
+        for record in records {
+            match record {
+                TreeRecord::Node(node) => nodes.push(*node),
+                TreeRecord::Unlisted { unlisted } => kinds.push(unlisted),
+            }
+        }
+        Ok((permitted_nodes(nodes, &permitted), kinds))
     }
 
     /// Returns the actions that are available for the requested resource.

@@ -10,7 +10,12 @@ use super::{
     actions::{ResourceSelection, query},
     app_path,
 };
-use crate::{client::Client, failure::Failure, output::Output};
+use crate::{
+    client::{Client, WriteRequest},
+    failure::Failure,
+    forecast::WriteFlags,
+    output::Output,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct DeleteResource {
@@ -27,6 +32,8 @@ pub(crate) struct DeleteResource {
     /// Keep the resource's dependents, such as the Pods of a ReplicaSet
     #[arg(long)]
     orphan: bool,
+    #[command(flatten)]
+    write: WriteFlags,
 }
 
 #[derive(Args, Debug)]
@@ -57,13 +64,19 @@ pub(super) async fn delete(client: &Client, options: DeleteResource, output: &mu
     let is_unlisted =
         json::at(&app, &["metadata", "deletionTimestamp"]).is_some() && kind.is_some() && resource_name.is_some();
     let listed = selected_resources(&options.chosen, &app, options.all);
-    for resource in
-        if is_unlisted && options.chosen.matching_resources(&app).is_empty() { vec![&named] } else { listed? }
-    {
-        let (orphan, force) = (options.orphan, options.force);
+    let resources =
+        if is_unlisted && options.chosen.matching_resources(&app).is_empty() { vec![&named] } else { listed? };
+    let (orphan, force) = (options.orphan, options.force);
+    let request = |resource: &&Value| {
         let query = format!("{}&orphan={orphan}&force={force}", query(resource, "resourceName"));
-        client.delete(&format!("{address}/managedresources?{query}"), &Value::Null).await?;
-        output.line(format!("Resource '{}' deleted", json::text(resource, &["name"])))?;
+        WriteRequest::delete(format!("{address}/managedresources?{query}"), Value::Null)
+    };
+    let requests: Vec<WriteRequest> = resources.iter().map(request).collect();
+    let mut writer = options.write.writer(client, output);
+    writer.review(&requests).await?;
+    for (resource, request) in resources.iter().zip(&requests) {
+        writer.send(request).await??;
+        writer.output.line(format!("Resource '{}' deleted", json::text(resource, &["name"])))?;
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use windlass_model::{
     },
 };
 
-use super::now;
+use super::{is_operating, now};
 use crate::{
     output::{Output, clean},
     view::{self, ResourceRow},
@@ -64,6 +64,8 @@ pub(super) struct Progress {
 
 /// How long a blocking condition must last before it is printed. Most conditions clear sooner.
 const REPORT_DELAY: Duration = Duration::from_secs(4);
+/// The same for the hub's search for a receiver, which is a normal part of a sync that prunes.
+const RECEIVER_REPORT_DELAY: Duration = Duration::from_secs(30);
 
 impl Progress {
     pub(super) fn new(several: bool) -> Self {
@@ -95,12 +97,16 @@ impl Progress {
     /// Prints each lasting blocking condition once, such as a disconnected agent, so that a wait without a timeout does
     /// not hang silently.
     fn report_blocking_conditions(&mut self, app: &Value, name: &str, output: &mut Output) {
-        let standing = BTreeMap::from_iter(obstacles(app));
+        let (mut standing, is_syncing) = (BTreeMap::from_iter(obstacles(app)), is_operating(app));
+        // This blocker concerns only automated sync. The result of the running sync shows whether it has pruned.
+        standing.retain(|kind, _| !is_syncing || kind != Reason::PruneDisabled.as_str());
         self.blocked_since.retain(|(of, kind), _| of != name || standing.contains_key(kind));
         for (kind, message) in standing {
+            let is_search = is_syncing && kind == Reason::UnknownReceiver.as_str();
+            let delay = if is_search { RECEIVER_REPORT_DELAY } else { REPORT_DELAY };
             let place = (name.to_owned(), kind);
             let since = self.blocked_since.entry(place).or_insert_with(|| Some(Instant::now()));
-            if since.is_some_and(|since| since.elapsed() >= REPORT_DELAY) {
+            if since.is_some_and(|since| since.elapsed() >= delay) {
                 *since = None;
                 output.print_message(format!("{name}: {message}"));
             }
@@ -143,6 +149,23 @@ mod tests {
         let (_, line) = obstacles(&serde_json::json!({"status": {"blockers": blockers}})).remove(0);
         let expected = "Quarantined: failed (next step: fix or revert the commit; to override: `windlass app sync shop --override`, which ";
         assert!(line.starts_with(expected), "{line}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pruning_sync_prints_only_a_lasting_wait_for_a_receiver() {
+        let blockers = [Reason::PruneDisabled, Reason::UnknownReceiver].map(Blocker::of);
+        let app = |phase: &str| json!({"metadata": {"name": "shop"}, "status": {"blockers": blockers, "operationState": {"phase": phase}}});
+        let (mut output, _, talk) = crate::tests::captured();
+        let mut progress = Progress::new(false);
+        let mut look = async |phase: &str, duration: Duration| {
+            progress.report(&app(phase), Vec::new(), &mut output);
+            tokio::time::advance(duration).await;
+            progress.report(&app(phase), Vec::new(), &mut output);
+            ["UnknownReceiver", "PruneDisabled"].map(|reason| talk.text().contains(reason))
+        };
+        assert_eq!(look("Running", REPORT_DELAY).await, [false, false]);
+        assert_eq!(look("Running", RECEIVER_REPORT_DELAY).await, [true, false]);
+        assert_eq!(look("Succeeded", REPORT_DELAY).await, [true, true]);
     }
 
     #[tokio::test(start_paused = true)]

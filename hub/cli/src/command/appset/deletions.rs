@@ -71,7 +71,7 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
     let mut left = Vec::new();
     let requests = names.chunks(BATCH).map(|some| WriteRequest::post(&address, json!({"applications": some})));
     let requests = Vec::from_iter(requests);
-    let writer = &mut options.write.writer(client, output);
+    let writer = &mut options.write.writer(client, output).restoring();
     writer.review(&requests).await?;
     for request in &requests {
         let answer = writer.send(request).await??;
