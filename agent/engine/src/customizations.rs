@@ -1,5 +1,5 @@
-//! The resource settings from the `argocd-cm` ConfigMap: excluded kinds, ignored differences, health scripts and custom
-//! actions.
+//! The resource settings from the `argocd-cm` ConfigMap: excluded kinds, ignored differences, known types, health scripts
+//! and custom actions.
 //!
 //! They are parsed whenever the ConfigMap changes. An invalid key is reported as a condition, and the other keys still
 //! apply.
@@ -15,6 +15,8 @@ use windlass_model::{
     data_kinds::{DataKinds, STATELESS_KINDS_SETTING},
     manifest,
 };
+
+use crate::diff::KnownTypeFields;
 
 /// The default value of `application.instanceLabelKey`.
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
@@ -40,6 +42,7 @@ struct KindSettings {
     health: String,
     actions: Actions,
     ignored: Option<Value>,
+    known_types: KnownTypeFields,
 }
 
 /// The user-defined resource actions for one kind.
@@ -147,6 +150,13 @@ impl Customizations {
         self.kinds.values().filter_map(|settings| settings.ignored.as_ref())
     }
 
+    /// Returns the `knownTypeFields` of a kind. As in Argo CD, they replace the kind's default, and wildcards do not apply.
+    #[must_use]
+    pub fn known_types(&self, group: &str, kind: &str) -> KnownTypeFields {
+        let configured = self.kinds.get(&name_of(group, kind)).map(|settings| &settings.known_types);
+        configured.filter(|it| !it.is_empty()).cloned().unwrap_or_else(|| KnownTypeFields::default_of(group, kind))
+    }
+
     fn find<'a, T>(&'a self, object: &Value, pick: impl Fn(&'a KindSettings) -> Option<T>) -> Option<T> {
         let name = name_of(manifest::group_version(object).0, manifest::kind(object));
         if let Some(found) = self.kinds.get(&name).and_then(&pick) {
@@ -162,6 +172,7 @@ impl Customizations {
         let Value::Object(all) = value(text)? else {
             return Err("the setting must be a YAML map with one entry for each group/Kind".to_owned());
         };
+        let mut result = Ok(());
         for (name, settings) in all {
             let of = |key: &str| json::text(&settings, &[key]).to_owned();
             let known = self.kinds.entry(name.clone()).or_default();
@@ -173,8 +184,11 @@ impl Customizations {
                 let ignored = ignored(&name, &of("ignoreDifferences"));
                 known.ignored = Some(ignored.map_err(|problem| format!("{name}, ignoreDifferences: {problem}"))?);
             }
+            if let Some(Err(problem)) = settings.get("knownTypeFields").map(|list| known.known_types.add(list)) {
+                result = Err(format!("{name}, knownTypeFields: {problem}"));
+            }
         }
-        Ok(())
+        result
     }
 
     /// Parses a key of the form `resource.customizations.TYPE.GROUP_KIND`. `rest` is `TYPE.GROUP_KIND`.
@@ -201,12 +215,18 @@ impl Customizations {
                 let ignored = ignored(&name, text)?;
                 self.kinds.entry(name).or_default().ignored = Some(ignored);
             }
+            "knownTypeFields" => {
+                // This key replaces the kind's entry in the combined key.
+                let known_types = &mut self.kinds.entry(name).or_default().known_types;
+                *known_types = KnownTypeFields::default();
+                known_types.add(&Value::from(text))?;
+            }
             // These keys are accepted and ignored. Windlass reacts only to differences, so it does not need Argo CD's
             // tuning.
-            "ignoreResourceUpdates" | "knownTypeFields" | "useOpenLibs" => {}
+            "ignoreResourceUpdates" | "useOpenLibs" => {}
             other => {
                 return Err(format!(
-                    "unknown customization type {other:?}; expected health, actions or ignoreDifferences"
+                    "unknown customization type {other:?}; expected health, actions, ignoreDifferences or knownTypeFields"
                 ));
             }
         }

@@ -11,6 +11,7 @@ mod claim_labels;
 mod defaults;
 mod fields;
 mod ignore;
+mod known_types;
 mod lists;
 mod replicas;
 mod respect;
@@ -33,6 +34,7 @@ pub(crate) use self::{
 pub use self::{
     claim_labels::keep_immutable_labels,
     ignore::{IgnoreRules, IgnoredFields},
+    known_types::KnownTypeFields,
     replicas::{REPLICAS, controls_replicas, keep_replicas},
     respect::WriteMethod,
 };
@@ -99,9 +101,15 @@ pub(crate) enum DifferenceKind {
 ///
 /// `deployed` is the field set of the tools that deployed the object, if Windlass has not written it.
 #[must_use]
-pub fn compare(desired: &Value, live: &Value, deployed: Option<&Value>, precision: Precision) -> Vec<FieldDifference> {
+pub fn compare(
+    desired: &Value,
+    live: &Value,
+    deployed: Option<&Value>,
+    precision: Precision,
+    known_types: &KnownTypeFields,
+) -> Vec<FieldDifference> {
     let applied = deployed.map_or_else(|| fields::owned_by_us(live), OwnedFields::of);
-    let mut found = DiffWalker::run(desired, live, applied, DifferenceKind::Leftover, precision);
+    let mut found = DiffWalker::run(desired, live, applied, DifferenceKind::Leftover, precision, known_types);
     if deployed.is_some() {
         // Another tool's ownership does not show that Git has ever set a field.
         found.retain(|difference| difference.kind != DifferenceKind::Leftover);
@@ -112,7 +120,8 @@ pub fn compare(desired: &Value, live: &Value, deployed: Option<&Value>, precisio
 /// Returns the live fields in the `fieldsV1` set `fields` that the manifest does not set.
 pub(crate) fn leftovers(desired: &Value, live: &Value, fields: &Value, precision: Precision) -> Vec<FieldDifference> {
     let fields = crate::takeover::within(fields, live);
-    let mut found = DiffWalker::run(desired, live, OwnedFields::of(&fields), DifferenceKind::Inherited, precision);
+    let (owned, untyped) = (OwnedFields::of(&fields), KnownTypeFields::default());
+    let mut found = DiffWalker::run(desired, live, owned, DifferenceKind::Inherited, precision, &untyped);
     found.retain(|difference| difference.kind == DifferenceKind::Inherited);
     found
 }

@@ -52,7 +52,10 @@ async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> 
     let sent = prepare(manifest, &key, "shop");
     let live = port.write(&target, Write::Apply(&sent), options).await?;
     let differences = |live: &Value| -> Vec<String> {
-        diff::compare(&desired, live, None, diff::Precision::Approximate).into_iter().map(|it| it.pointer).collect()
+        diff::compare(&desired, live, None, diff::Precision::Approximate, &diff::KnownTypeFields::default())
+            .into_iter()
+            .map(|it| it.pointer)
+            .collect()
     };
     ensure!(differences(&live).is_empty(), "as applied: {:?}", differences(&live));
     let mut places = Vec::new();

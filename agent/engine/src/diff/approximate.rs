@@ -93,7 +93,7 @@ fn is_significant_when_empty(key: &str, value: &Value) -> bool {
 const FILLED_IN: [&str; 3] = ["protocol", "rollouts-pod-template-hash", "controller-uid"];
 
 /// The names of maps with user-defined keys, in which an empty string is a real value.
-const STRING_MAPS: [&str; 9] = [
+pub(super) const STRING_MAPS: [&str; 9] = [
     "labels",
     "annotations",
     "data",
@@ -105,7 +105,7 @@ const STRING_MAPS: [&str; 9] = [
     "volumeAttributes",
 ];
 /// The names of maps whose values are resource quantities.
-const QUANTITY_MAPS: [&str; 13] = [
+pub(super) const QUANTITY_MAPS: [&str; 13] = [
     "limits",
     "overhead",
     "requests",

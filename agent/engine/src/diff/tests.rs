@@ -7,7 +7,7 @@ use super::*;
 use crate::{extension::NoExtension, normalize};
 
 fn differences(desired: &Value, live: &Value, precision: Precision) -> Vec<String> {
-    let found = compare(&normalize::desired(desired), live, None, precision);
+    let found = compare(&normalize::desired(desired), live, None, precision, &KnownTypeFields::default());
     let mut pointers: Vec<String> = found.into_iter().map(|it| it.pointer).collect();
     pointers.sort();
     pointers
@@ -204,7 +204,7 @@ fn ignored_fields_are_left_out() {
     let mut live = json!({"spec": {"replicas": 9, "paused": true, "x": 1}, "metadata": {"managedFields": [
         {"manager": "scaler", "operation": "Update", "fieldsV1": {"f:spec": {"f:paused": {}}}}]}});
     ignored.strip(&mut desired, &mut live, &NoExtension).unwrap();
-    assert!(compare(&desired, &live, None, Precision::Exact).is_empty());
+    assert!(compare(&desired, &live, None, Precision::Exact, &KnownTypeFields::default()).is_empty());
     assert!(rules.of(&key("", "Secret", "other")).is_empty());
     let jq = IgnoreRules::new(&[json!({"group": "", "kind": "Secret", "jqPathExpressions": [".data"]})]);
     let ignored = jq.of(&key("", "Secret", "s"));

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 use windlass_model::{ids::Digest, manifest};
 
 use super::{
-    DifferenceKind, FieldDifference, Precision, approximate,
+    DifferenceKind, FieldDifference, KnownTypeFields, Precision, approximate,
     defaults::Defaults,
     fields::{self, OwnedFields},
     pointer_step,
@@ -70,6 +70,7 @@ pub(super) struct DiffWalker<'a> {
     is_secret: bool,
     is_network_policy: bool,
     defaults: Defaults,
+    known_types: &'a KnownTypeFields,
 }
 
 impl<'a> DiffWalker<'a> {
@@ -80,6 +81,7 @@ impl<'a> DiffWalker<'a> {
         applied: OwnedFields<'a>,
         leftover: DifferenceKind,
         precision: Precision,
+        known_types: &'a KnownTypeFields,
     ) -> Vec<FieldDifference> {
         let is_exact = precision == Precision::Exact;
         let mut walk = Self {
@@ -90,6 +92,7 @@ impl<'a> DiffWalker<'a> {
             is_secret: manifest::is_secret(live),
             is_network_policy: manifest::kind(live) == "NetworkPolicy",
             defaults: Defaults::of(live),
+            known_types,
         };
         let all = if is_exact { fields::managers(live).map(|it| it.fields).collect() } else { vec![applied] };
         let owners = Owners { applied, all, ..Owners::default() };
@@ -159,6 +162,7 @@ impl<'a> DiffWalker<'a> {
             (Value::Object(desired), Some(Value::Object(live))) => return self.object(desired, live, owners),
             (Value::Array(desired), Some(Value::Array(live))) => return self.list(key, desired, live, owners),
             (_, Some(live)) => self.is_same_scalar(desired, live),
+            (_, None) if self.known_types.is_unset(&self.path, desired) => true,
             // Windlass adds labels and annotations, so a dry run cannot show that empty ones are dropped.
             (_, None) if self.is_exact => self.is_in_metadata() && is_empty(desired),
             (_, None) => approximate::may_be_dropped(&self.path, desired),
@@ -186,7 +190,11 @@ impl<'a> DiffWalker<'a> {
             };
             if is_difference {
                 let owners = owners.child(|fields| fields.child(key));
-                self.under(PathSegment::Key(key), |walk| walk.note(None, Some(value), &owners));
+                self.under(PathSegment::Key(key), |walk| {
+                    if !walk.known_types.is_unset(&walk.path, value) {
+                        walk.note(None, Some(value), &owners);
+                    }
+                });
             }
         }
     }
@@ -225,7 +233,7 @@ impl<'a> DiffWalker<'a> {
 
     fn is_same_scalar(&self, desired: &Value, live: &Value) -> bool {
         match (desired, live) {
-            _ if desired == live => true,
+            _ if desired == live || self.known_types.is_same(&self.path, desired, live) => true,
             (Value::Number(desired), Value::Number(live)) => {
                 (desired.is_f64() || live.is_f64()) && desired.as_f64() == live.as_f64()
             }

@@ -128,7 +128,7 @@ proptest! {
         }
         let (narrow_desired, narrow_live) = parse_for_comparison(&Packed::of(&desired), &Packed::of(&live));
         for precision in [diff::Precision::Exact, diff::Precision::Approximate] {
-            let pointers = |desired, live| diff::compare(desired, live, None, precision).into_iter().map(|it| it.pointer).collect::<Vec<_>>();
+            let pointers = |desired, live| diff::compare(desired, live, None, precision, &diff::KnownTypeFields::default()).into_iter().map(|it| it.pointer).collect::<Vec<_>>();
             prop_assert_eq!(pointers(&narrow_desired, &narrow_live), pointers(&desired, &live));
         }
     }

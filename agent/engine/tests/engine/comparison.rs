@@ -4,7 +4,13 @@ use serde_json::{Value, json};
 use windlass_engine::{diff, normalize};
 
 fn differences(manifest: &Value, live: &Value) -> Vec<String> {
-    let found = diff::compare(&normalize::desired(manifest), live, None, diff::Precision::Approximate);
+    let found = diff::compare(
+        &normalize::desired(manifest),
+        live,
+        None,
+        diff::Precision::Approximate,
+        &diff::KnownTypeFields::default(),
+    );
     found.into_iter().map(|it| it.pointer).collect()
 }
 

@@ -101,8 +101,12 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     (WAIT_SETTING, &["all", "automated", "none"]),
 ];
 /// The implemented prefixes of the keys that end in `.GROUP_KIND`.
-const CUSTOMIZATIONS: [&str; 3] =
-    ["resource.customizations.health", "resource.customizations.actions", "resource.customizations.ignoreDifferences"];
+const CUSTOMIZATIONS: [&str; 4] = [
+    "resource.customizations.health",
+    "resource.customizations.actions",
+    "resource.customizations.ignoreDifferences",
+    "resource.customizations.knownTypeFields",
+];
 const OIDC_FIELDS: [&str; 15] = [
     "allowedAudiences",
     "azure",

@@ -8,7 +8,8 @@ use windlass_model::{kinds, manifest, secrets};
 
 use crate::{
     applied::{Fingerprint, RecordKey},
-    diff::{self, DifferenceKind, FieldDifference, IgnoreRules, IgnoredFields, Precision},
+    customizations::Customizations,
+    diff::{self, DifferenceKind, FieldDifference, IgnoreRules, IgnoredFields, KnownTypeFields, Precision},
     extension::Extension,
     options::{self, SyncOptions},
     packed::{self, Packed},
@@ -22,6 +23,7 @@ use crate::{
 pub(crate) struct Criteria<'a> {
     pub(crate) ignore: &'a IgnoreRules,
     pub(crate) extension: &'a dyn Extension,
+    pub(crate) customizations: &'a Customizations,
     pub(crate) options: SyncOptions,
     pub(crate) record_key: Option<RecordKey>,
     /// The label with which `argocd-cm` tracks resources, if it has one.
@@ -36,6 +38,7 @@ pub(crate) struct Pair {
     from_git: Option<Value>,
     pub(crate) live: Value,
     pub(crate) ignored: IgnoredFields,
+    known_types: KnownTypeFields,
     pub(crate) manifest: Fingerprint,
     /// The manifest that the object's record names.
     pub(crate) recorded: Option<Fingerprint>,
@@ -134,6 +137,7 @@ impl Criteria<'_> {
             from_git,
             live: parsed,
             ignored,
+            known_types: self.customizations.known_types(&item.key.group, &item.key.kind),
             manual_selector_keys,
             is_written_by_us,
         })
@@ -141,8 +145,12 @@ impl Criteria<'_> {
 }
 
 impl Pair {
+    fn compare(&self, precision: Precision) -> Vec<FieldDifference> {
+        diff::compare(&self.desired, &self.live, self.deployed.as_ref(), precision, &self.known_types)
+    }
+
     fn differences(&self, precision: Precision) -> Vec<FieldDifference> {
-        let mut found = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), precision);
+        let mut found = self.compare(precision);
         // Windlass owns a selector as a whole, even if it never sent the label.
         found.iter_mut().filter(|it| self.is_null_label(it)).for_each(|it| it.kind = DifferenceKind::Unowned);
         if let Some(shared) = self.earlier.as_ref().and_then(|earlier| earlier.shared(&self.live)) {
@@ -261,12 +269,12 @@ impl Pair {
 
     /// Returns the values of the manifest that the object evidently lacks.
     pub(crate) fn overridden(&self) -> Vec<FieldDifference> {
-        let mut found = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), Precision::Approximate);
+        let mut found = self.compare(Precision::Approximate);
         found.retain(|it| matches!(it.kind, DifferenceKind::Owned | DifferenceKind::Unowned));
         let (group, _) = manifest::group_version(&self.live);
         if self.may_drop_fields && kinds::is_custom_group(group) {
             // Unlike a built-in kind, a custom resource stores `false`, `0` and `""` if its CRD has the field.
-            let exact = diff::compare(&self.desired, &self.live, self.deployed.as_ref(), Precision::Exact);
+            let exact = self.compare(Precision::Exact);
             found.extend(exact.into_iter().filter(|it| it.is_missing && it.kind == DifferenceKind::Unowned));
         }
         found
