@@ -8,13 +8,16 @@
 mod actions;
 mod changes;
 mod custom_actions;
+mod dependents;
 mod events;
+mod listings;
 mod live;
 mod logs;
 mod mirror;
 mod node_info;
 mod owned;
 mod owned_tree;
+mod ownership;
 mod scope;
 mod terminal;
 mod writer;
@@ -30,7 +33,7 @@ use windlass_formats::log_text::Matching;
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey, secrets};
 use windlass_protocol::ask::{
     AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX, CREDIT_PARTS,
-    FIRST_RESPONSE_SECONDS, RequestedApplication,
+    FIRST_RESPONSE_SECONDS, RequestedApplication, TreeRecord,
 };
 use windlass_protocol::codec::Layout;
 use windlass_transport::{
@@ -39,6 +42,7 @@ use windlass_transport::{
 };
 
 use self::{
+    listings::ListingCache,
     terminal::{Terminal, Terminals},
     writer::ResponseWriter,
 };
@@ -63,6 +67,7 @@ pub(crate) struct RequestHandler {
     /// The limits of the current request. They permit nothing until [`Self::within`] sets them.
     scope: Arc<AskScope>,
     terminals: Arc<Terminals>,
+    listings: Arc<ListingCache>,
 }
 
 /// A prepared response that is ready to send.
@@ -81,7 +86,8 @@ impl RequestHandler {
         shared: Arc<ExecutorShared>,
         allow_exec: bool,
     ) -> Self {
-        Self { port, commands, shared, scope: Arc::default(), terminals: Arc::new(Terminals::new(allow_exec)) }
+        let (terminals, listings) = (Arc::new(Terminals::new(allow_exec)), Arc::new(ListingCache::new()));
+        Self { port, commands, shared, scope: Arc::default(), terminals, listings }
     }
 
     /// Handles the hub's requests on a connection until it closes.
@@ -224,10 +230,11 @@ impl RequestHandler {
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
             AskRequest::Tree { of } => {
-                let mut nodes = self.tree(&self.readable_part(view).await?).await?;
+                let mut records = self.tree(&self.readable_part(view).await?).await?;
                 let command = |application, uid, reply| Command::Orphans { application, uid, reply };
-                nodes.extend(self.query_executor(&of, command).await?);
-                lines(&nodes)
+                let orphans = self.query_executor(&of, command).await?;
+                records.extend(orphans.into_iter().map(Box::new).map(TreeRecord::Node));
+                lines(&records)
             }
             AskRequest::MirroredSecrets { namespace } => lines(&self.mirrored_secrets(&namespace).await?),
             AskRequest::NamedSecrets { namespace, names } => lines(&self.named_secrets(&namespace, &names).await?),

@@ -3,20 +3,24 @@
 //! No other part of the agent uses the kube crate. Objects are passed as JSON. The engine, not this module, determines
 //! which objects to apply, heal or delete.
 
+mod dependent;
 mod discovery;
 mod embedded;
 mod exec;
 mod kubernetes;
+mod rights;
 mod watched;
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
+pub use dependent::{Dependent, OwnerReference};
 pub use discovery::Discovery;
 pub use embedded::EmbeddedCluster;
 pub use exec::{ExecOutput, ExecRequest, ExecSession};
 use futures::{future::BoxFuture, stream::BoxStream};
 pub(crate) use kubernetes::credential::{SERVICE_ACCOUNT, credential_expiry};
 pub use kubernetes::{ConnectError, KubernetesCluster, SecretStore, connect};
+pub use rights::Rights;
 use serde_json::Value;
 use tokio::{
     sync::{mpsc, watch},
@@ -38,6 +42,11 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
     /// Returns whether the agent's permissions let it change every resource.
     fn can_write(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
         Box::pin(async { Ok(true) })
+    }
+
+    /// Returns the permissions of this client's identity in a namespace, or in all of them if `namespace` is empty.
+    fn rights<'a>(&'a self, _namespace: &'a str) -> BoxFuture<'a, Result<Rights, ClusterError>> {
+        Box::pin(async { Ok(Rights::default()) })
     }
 
     /// Checks with one request that the API server responds. Returns whether discovery must be repeated.
@@ -76,6 +85,15 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
             let objects = self.list(resource, namespace, "").await?;
             Ok(objects.iter().map(|object| manifest::name(object).to_owned()).collect())
         })
+    }
+
+    /// Returns the metadata of the objects of a type that have an owner. An empty namespace means all namespaces.
+    fn dependents<'a>(
+        &'a self,
+        resource: &'a ResourceType,
+        namespace: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Dependent>, ClusterError>> {
+        Box::pin(async { Ok(self.list(resource, namespace, "").await?.iter().filter_map(Dependent::of).collect()) })
     }
 
     /// Returns at least the metadata of the objects of a type that have a tracking annotation and lack the owner label.

@@ -85,7 +85,7 @@ declare namespace Api {
       explanation: { status: Explanation };
       managedresources: List<ResourceDiff>;
       manifests: List<Manifest>;
-      resourcetree: { nodes: ResourceNode[] };
+      resourcetree: { nodes: ResourceNode[]; warnings?: string[] };
       undelete: List<DeletedApplication>;
     };
     POST: {

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The parts of a response form one byte stream of newline-terminated JSON lines. Depending on the request, each line
-//! is a [`LogLine`], an Event, a [`LiveObject`], an [`ActionOffer`] or a [`TreeNode`]. Credit-based flow control pauses
+//! is a [`LogLine`], an Event, a [`LiveObject`], an [`ActionOffer`] or a [`TreeRecord`]. Credit-based flow control pauses
 //! a response whose reader is slow before it fills the QUIC connection window, so status reports are never delayed.
 //! Closing either half of the stream cancels the request.
 
@@ -77,7 +77,7 @@ pub enum AskRequest {
         /// The user who requested the action, for the agent's log.
         subject: String,
     },
-    /// Requests the Application's resources and all resources that they own. The response consists of [`TreeNode`]s.
+    /// Requests the Application's resources and all resources that they own. The response consists of [`TreeRecord`]s.
     Tree { of: RequestedApplication },
     /// Patches or deletes a live resource on behalf of a user. The response has no lines.
     Change { of: RequestedApplication, object: ResourceKey, change: ObjectChange, subject: String },
@@ -254,6 +254,25 @@ pub fn involved_object(event: &Value) -> ResourceKey {
         namespace: text("namespace").to_owned(),
         name: text("name").to_owned(),
     }
+}
+
+/// One line of the response to [`AskRequest::Tree`]. Any JSON object is a valid node, so that variant comes last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum TreeRecord {
+    Unlisted { unlisted: UnlistedKind },
+    Node(Box<TreeNode>),
+}
+
+/// A kind that the agent has failed to list, so that a resource tree may lack its objects and their dependents.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UnlistedKind {
+    pub group: String,
+    pub kind: String,
+    /// Whether the API server has denied the request.
+    pub forbidden: bool,
+    pub message: String,
 }
 
 /// A node of an Application's resource tree, sent as JSON.

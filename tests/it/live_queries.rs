@@ -3,5 +3,6 @@
 //! Covers simulated and real clusters, clients that stop reading, and agents that exit during a request.
 
 mod group;
+mod operators;
 mod projects;
 mod real;

@@ -229,6 +229,17 @@ test("restarts and the last exit of a container are shown", async () => {
   await admin.checkAccessibility("pod-summary");
 });
 
+test("the tree names a kind that the agent cannot list", async () => {
+  const pattern = /ohio-cart\/resourcetree/;
+  await admin.page.route(pattern, async (route) => {
+    const json = await fleet.api("GET", new URL(route.request().url()).pathname);
+    await route.fulfill({ json: { ...json, warnings: ["failed to list Shard.shop.invalid: denied"] } });
+  });
+  await admin.open("/applications/ohio-cart");
+  await expectTexts("wl-tree .notice", [/The tree may be incomplete.*Shard\.shop\.invalid/]);
+  await admin.page.unroute(pattern);
+});
+
 test("the history marks a rollback and the current entry", async () => {
   await admin.open("/applications/ohio-mail?tab=history");
   await expectTexts("tbody .mark", ["Current"]);

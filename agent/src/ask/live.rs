@@ -9,7 +9,7 @@ use windlass_interpreter::Scripts;
 use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, secrets};
 use windlass_protocol::ask::{AskError, AskFailure};
 
-use super::{ManagedObjects, RequestHandler, line, owned::not_ours, owned_tree::CHILD_KINDS, writer::ResponseWriter};
+use super::{ManagedObjects, RequestHandler, line, writer::ResponseWriter};
 use crate::{
     cluster::{ClusterError, ClusterPort, Freshness, Target, Write, WriteOptions},
     executor::{
@@ -41,13 +41,15 @@ impl RequestHandler {
     ) -> Result<Live, AskError> {
         let mut owned = Vec::new();
         for key in keys.iter().filter(|key| !view.contains_key(*key)) {
-            // Allow only the kinds that the resource tree shows. For example, a Secret that an operator created must
-            // not be readable.
-            if !CHILD_KINDS.contains(&(key.group.as_str(), key.kind.as_str())) {
-                return Err(not_ours(key));
+            // Only an operator knows which of its Secret's annotations are secret too, so masking is not enough.
+            if secrets::is_secret_key(key) {
+                let message = format!("{key} is not shown, because the Application does not manage this Secret itself");
+                return Err(AskError::new(AskFailure::NotFound, message));
             }
             let live = Some(self.owned(&view, key).await?);
-            owned.push(LiveObject { key: key.clone(), live, ..LiveObject::default() });
+            let mut object = LiveObject { key: key.clone(), live, ..LiveObject::default() };
+            secrets::mask_states(&mut object, false, &[]);
+            owned.push(object);
         }
         view.retain(|key, _| keys.is_empty() || keys.contains(key));
         let objects: Vec<ManagedObject> = self.readable_part(view).await?.into_values().collect();

@@ -1,25 +1,24 @@
 //! Streams the logs of an Application's Pods. It finds the Pods through owner references, and merges their logs line by
 //! line.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::stream::{SelectAll, StreamExt as _};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
+use windlass_engine::{Metadata as _, Packed};
 use windlass_formats::{
     json,
     log_text::{LogFilter, Matching},
 };
 use windlass_model::manifest::{self, ResourceKey};
-use windlass_protocol::ask::{AskError, AskFailure, LOG_RESPONSE_BYTES_MAX, LogLine, LogQuery, PODS_MAX};
+use windlass_protocol::ask::{AskError, AskFailure, LOG_RESPONSE_BYTES_MAX, LogLine, LogQuery, PODS_MAX, TreeOwner};
 
 use super::{
-    ManagedObjects, RequestHandler, failure, line,
-    owned::{not_ours, owner_uids, uid},
+    ManagedObjects, RequestHandler,
+    dependents::{POD, SearchGoal, name_of},
+    failure, line,
+    owned::not_ours,
     writer::ResponseWriter,
 };
 use crate::cluster::{ClusterError, LogLines, LogRequest};
@@ -28,18 +27,8 @@ use crate::cluster::{ClusterError, LogLines, LogRequest};
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
 /// The annotation that selects a Pod's default container.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
-/// The groups and kinds whose Pods are included when a request names no kind.
-const WORKLOADS: [(&str, &str); 9] = [
-    ("", "Pod"),
-    ("", "ReplicationController"),
-    ("apps", "Deployment"),
-    ("apps", "StatefulSet"),
-    ("apps", "DaemonSet"),
-    ("apps", "ReplicaSet"),
-    ("batch", "Job"),
-    ("batch", "CronJob"),
-    ("argoproj.io", "Rollout"),
-];
+/// The API groups whose `spec.selector` selects a resource's own Pods. In a custom resource, it can select anything.
+const WORKLOAD_GROUPS: [&str; 2] = ["apps", "batch"];
 
 /// The open log streams for one request.
 pub(super) struct Logs {
@@ -91,22 +80,14 @@ impl RequestHandler {
     /// Returns the Pods that match `query`, sorted by namespace and name.
     async fn pods(&self, view: &ManagedObjects, query: &LogQuery) -> Result<Vec<Value>, AskError> {
         let roots = self.roots(view, query).await?;
-        let mut pods: BTreeMap<(String, String), Value> = BTreeMap::new();
-        let mut namespaces: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
-        for root in &roots {
-            if manifest::kind(root) == "Pod" && manifest::group_version(root).0.is_empty() {
-                pods.insert((manifest::namespace(root).to_owned(), manifest::name(root).to_owned()), (**root).clone());
-            } else {
-                namespaces.entry(manifest::namespace(root).to_owned()).or_default().push(root);
-            }
+        let mut pods: BTreeMap<ResourceKey, Packed> =
+            roots.iter().filter(|root| is_pod(root)).map(|pod| (pod.key(), pod.clone())).collect();
+        // A request for one Pod needs no permission to list others.
+        if query.object.kind != "Pod" {
+            pods.extend(self.pods_of(&roots).await?);
         }
-        for (namespace, roots) in namespaces {
-            for pod in self.pods_of(&namespace, &roots).await? {
-                pods.insert((namespace.clone(), manifest::name(&pod).to_owned()), pod);
-            }
-        }
-        let chosen = pods.into_iter().filter(|((_, name), _)| query.pod.is_empty() || *name == query.pod);
-        let chosen: Vec<Value> = chosen.map(|(_, pod)| pod).collect();
+        let chosen = pods.into_iter().filter(|(key, _)| query.pod.is_empty() || key.name == query.pod);
+        let chosen: Vec<Packed> = chosen.map(|(_, pod)| pod).collect();
         match chosen.len() {
             0 if !query.pod.is_empty() => {
                 let message = format!(
@@ -122,29 +103,25 @@ impl RequestHandler {
                 );
                 Err(AskError::new(AskFailure::Invalid, message))
             }
-            _ => Ok(chosen),
+            _ => Ok(chosen.iter().map(Packed::parse).collect()),
         }
     }
 
     /// Returns the objects that `query` selects, such as Deployments, whose Pods' logs are read.
-    async fn roots(&self, view: &ManagedObjects, query: &LogQuery) -> Result<Vec<Arc<Value>>, AskError> {
+    async fn roots(&self, view: &ManagedObjects, query: &LogQuery) -> Result<Vec<Packed>, AskError> {
         let object = &complete_key(view, &query.object);
         if !object.kind.is_empty() && !object.name.is_empty() {
-            return Ok(vec![Arc::new(self.owned(view, object).await?)]);
+            return Ok(vec![Packed::of(&self.owned(view, object).await?)]);
         }
         let fits = |pattern: &str, text: &str| pattern.is_empty() || pattern == text;
         let wanted = |key: &ResourceKey| {
-            let kind = (key.group.as_str(), key.kind.as_str());
-            let workload = WORKLOADS.contains(&kind) || (!object.kind.is_empty() && object.kind == key.kind);
-            workload
-                && fits(&object.group, &key.group)
+            fits(&object.group, &key.group)
                 && fits(&object.kind, &key.kind)
                 && fits(&object.namespace, &key.namespace)
                 && fits(&object.name, &key.name)
         };
         let managed = view.iter().filter(|(key, managed)| managed.ours && wanted(key));
-        let roots: Vec<Arc<Value>> =
-            managed.filter_map(|(_, managed)| Some(Arc::new(managed.live.as_ref()?.parse()))).collect();
+        let roots: Vec<Packed> = managed.filter_map(|(_, managed)| managed.live.clone()).collect();
         if roots.is_empty() {
             return Err(if object.name.is_empty() {
                 AskError::new(
@@ -158,27 +135,37 @@ impl RequestHandler {
         Ok(roots)
     }
 
-    /// Returns the Pods that `roots` own, directly or through a ReplicaSet or Job.
-    async fn pods_of(&self, namespace: &str, roots: &[&Value]) -> Result<Vec<Value>, AskError> {
+    /// Returns the Pods that `roots` own, through any kind. If there are none, fails with a kind that could not be listed.
+    async fn pods_of(&self, roots: &[Packed]) -> Result<Vec<(ResourceKey, Packed)>, AskError> {
         let selector = match roots {
-            [one] => match_labels(one),
+            [one] if WORKLOAD_GROUPS.contains(&one.group_version().0) => match_labels(&one.parse()),
             _ => String::new(),
         };
-        let mut owners: BTreeSet<String> = roots.iter().map(|root| uid(root).to_owned()).collect();
-        let is_kind = |kinds: &[&str]| roots.iter().any(|root| kinds.contains(&manifest::kind(root)));
-        if is_kind(&["Deployment", "Rollout"]) {
-            let sets = self.list("apps", "ReplicaSet", namespace, "").await?;
-            extend(&mut owners, &sets);
+        let owners: Vec<_> =
+            roots.iter().map(|root| TreeOwner { key: root.key(), uid: root.uid().to_owned() }).collect();
+        let dependents = self.dependents(&owners, SearchGoal::Pods(&selector)).await?;
+        let mut pods = Vec::new();
+        for pod in dependents.found.into_iter().filter(|it| name_of(&it.resource) == POD) {
+            let key = pod.key();
+            let Some(object) = pod.dependent.object else {
+                let message = "cannot show logs: the Pods are in too many namespaces; select a resource or a Pod";
+                return Err(AskError::new(AskFailure::Invalid, message));
+            };
+            pods.push((key, object));
         }
-        if is_kind(&["CronJob"]) {
-            let jobs = self.list("batch", "Job", namespace, "").await?;
-            extend(&mut owners, &jobs);
+        let unlisted = dependents.unlisted.into_iter().max_by_key(|it| (it.group.as_str(), it.kind.as_str()) == POD);
+        match unlisted.filter(|_| pods.is_empty() && !roots.iter().any(is_pod)) {
+            Some(unlisted) => Err(AskError::new(
+                if unlisted.forbidden { AskFailure::Forbidden } else { AskFailure::Unavailable },
+                format!("found no Pods, and failed to list the kind {}: {}", unlisted.kind, unlisted.message),
+            )),
+            None => Ok(pods),
         }
-        let selector = if is_kind(&["CronJob"]) { "" } else { &*selector };
-        let mut pods = self.list("", "Pod", namespace, selector).await?;
-        pods.retain(|pod| owner_uids(pod).iter().any(|owner| owners.contains(*owner)));
-        Ok(pods)
     }
+}
+
+fn is_pod(object: &Packed) -> bool {
+    (object.group_version().0, object.kind()) == POD
 }
 
 /// Completes a partial key, because users often omit the group and namespace. Returns `object` unchanged unless exactly
@@ -195,12 +182,6 @@ fn complete_key(view: &ManagedObjects, object: &ResourceKey) -> ResourceKey {
         (Some(only), None) => only.clone(),
         _ => object.clone(),
     }
-}
-
-fn extend(owners: &mut BTreeSet<String>, between: &[Value]) {
-    let owned = between.iter().filter(|object| owner_uids(object).iter().any(|owner| owners.contains(*owner)));
-    let uids: Vec<String> = owned.map(|object| uid(object).to_owned()).collect();
-    owners.extend(uids);
 }
 
 /// Returns `spec.selector.matchLabels` as a label selector, or an empty string if the selector has other parts.

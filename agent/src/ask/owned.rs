@@ -4,39 +4,41 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::manifest::{self, ResourceKey, Scope};
+use windlass_model::manifest::{ResourceKey, Scope};
 use windlass_protocol::ask::{AskError, AskFailure};
 
 use super::{ManagedObjects, RequestHandler, failure};
-use crate::cluster::Target;
+use crate::cluster::{Dependent, Target};
 
-/// The maximum number of owner references to follow. Going from a Pod to its Deployment or CronJob takes two.
-const LEVELS_MAX: usize = 5;
+/// The maximum number of owners that are read for one object. Going from a Pod to an operator's resource usually takes three.
+const OWNERS_MAX: usize = 32;
 
 impl RequestHandler {
-    /// Returns the live object if the Application manages it or one of its owners. Otherwise fails with `NotFound`.
+    /// Returns the live object if the Application manages it or one of its owners. Otherwise fails with `NotFound`, or with the
+    /// reason why an owner cannot be read.
     pub(super) async fn owned(&self, view: &ManagedObjects, key: &ResourceKey) -> Result<Value, AskError> {
-        let live = self.fetch(key, None).await?.ok_or_else(|| not_ours(key))?;
-        let (mut object, mut levels) = (live.clone(), 0);
-        loop {
-            if is_managed(view, &object) {
-                return Ok(live);
-            }
-            let Some((owner, version)) = controller(&object).filter(|_| levels < LEVELS_MAX) else {
-                return Err(not_ours(key));
-            };
-            let uid = owner_uids(&object);
-            let Some(above) = self.fetch(&owner, Some(&version)).await? else { return Err(not_ours(key)) };
-            if !uid.contains(json::text(&above, &["metadata", "uid"])) {
-                return Err(not_ours(key));
-            }
-            (object, levels) = (above, levels + 1);
+        let live = self.fetch(key).await?.ok_or_else(|| not_ours(key))?;
+        if is_managed(view, &live) {
+            return Ok(live);
         }
+        let (mut pending, mut seen, mut first_error) = (owners(&live), BTreeSet::new(), None);
+        while let Some((owner, owner_uid)) = pending.pop().filter(|_| seen.len() < OWNERS_MAX) {
+            if !seen.insert(owner_uid.clone()) {
+                continue;
+            }
+            match self.fetch(&owner).await.map(|found| found.filter(|found| uid(found) == owner_uid)) {
+                Ok(Some(found)) if is_managed(view, &found) => return Ok(live),
+                Ok(Some(found)) => pending.extend(owners(&found)),
+                Ok(None) => {}
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| not_ours(key)))
     }
 
     /// Reads the live object with this key, or returns `None` if it does not exist.
-    pub(super) async fn fetch(&self, key: &ResourceKey, version: Option<&str>) -> Result<Option<Value>, AskError> {
-        let target = self.target(key, version).await?;
+    async fn fetch(&self, key: &ResourceKey) -> Result<Option<Value>, AskError> {
+        let target = self.target(key, None).await?;
         self.port.get(&target).await.map_err(|error| failure(&error))
     }
 
@@ -52,21 +54,6 @@ impl RequestHandler {
         checked.map_err(|denied| AskError::new(AskFailure::Forbidden, denied.to_string()))?;
         Ok(Target { resource, namespace, name: key.name.clone() })
     }
-
-    /// Returns the objects of a kind in a namespace that the project permits; none if the kind is not served.
-    pub(super) async fn list(
-        &self,
-        group: &str,
-        kind: &str,
-        namespace: &str,
-        selector: &str,
-    ) -> Result<Vec<Value>, AskError> {
-        let discovery = self.discovery().await?;
-        let Ok(resource) = discovery.find(group, kind, None) else { return Ok(Vec::new()) };
-        let mut objects = self.port.list(resource, namespace, selector).await.map_err(|error| failure(&error))?;
-        objects.retain(|object| self.scope.permitted.check_key(&ResourceKey::of(object)).is_ok());
-        Ok(objects)
-    }
 }
 
 /// Returns whether the Application directly manages this live object, matched by key and uid.
@@ -80,25 +67,15 @@ pub(super) fn uid(object: &Value) -> &str {
     json::text(object, &["metadata", "uid"])
 }
 
-/// Returns the uids in an object's `ownerReferences`.
-pub(super) fn owner_uids(object: &Value) -> BTreeSet<&str> {
-    let owners = json::at(object, &["metadata", "ownerReferences"]).and_then(Value::as_array);
-    owners.into_iter().flatten().map(|owner| json::text(owner, &["uid"])).filter(|uid| !uid.is_empty()).collect()
-}
-
-/// Returns the key and API version of an object's controlling owner, or else of its first owner.
-fn controller(object: &Value) -> Option<(ResourceKey, String)> {
-    let owners = json::at(object, &["metadata", "ownerReferences"])?.as_array()?;
-    let controls = |owner: &&Value| owner.get("controller") == Some(&Value::Bool(true));
-    let owner = owners.iter().find(controls).or_else(|| owners.first())?;
-    let (group, version) = manifest::group_version(owner);
-    let key = ResourceKey {
-        group: group.to_owned(),
-        kind: manifest::kind(owner).to_owned(),
-        namespace: manifest::namespace(object).to_owned(),
-        name: json::text(owner, &["name"]).to_owned(),
-    };
-    Some((key, version.to_owned()))
+/// Returns the key and uid of each owner of an object. The controller comes last, so that a stack yields it first.
+fn owners(object: &Value) -> Vec<(ResourceKey, String)> {
+    let Dependent { namespace, mut owner_references, .. } = Dependent::of(object).unwrap_or_default();
+    owner_references.sort_by_key(|owner| owner.controller);
+    let owners = owner_references.into_iter().map(|owner| {
+        let group = owner.group().to_owned();
+        (ResourceKey { group, kind: owner.kind, namespace: namespace.clone(), name: owner.name }, owner.uid)
+    });
+    owners.collect()
 }
 
 pub(super) fn not_ours(key: &ResourceKey) -> AskError {

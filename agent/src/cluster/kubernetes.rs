@@ -40,8 +40,9 @@ use windlass_model::{manifest::TRACKING_ANNOTATION, status::KUBERNETES_VERSION_F
 
 use self::{discovery::DiscoveryCache, list::PageEnd};
 use super::{
-    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
-    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions, is_inherited,
+    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Dependent, Discovery, ExecRequest, ExecSession,
+    Freshness, LogLines, LogRequest, ObjectFilter, ResourceType, Rights, Target, WatchGuard, Write, WriteOptions,
+    is_inherited,
 };
 use crate::limits::Limits;
 
@@ -271,6 +272,19 @@ impl ClusterPort for KubernetesCluster {
         })
     }
 
+    fn dependents<'a>(
+        &'a self,
+        resource: &'a ResourceType,
+        namespace: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Dependent>, ClusterError>> {
+        Box::pin(async move {
+            let mut dependents = Vec::new();
+            let take = |item: CanonicalJson| dependents.extend(Dependent::from_json(item.as_str()));
+            self.list_metadata(resource, namespace, take).await?;
+            Ok(dependents)
+        })
+    }
+
     fn inherited<'a>(&'a self, resource: &'a ResourceType) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
         Box::pin(async move {
             let mut objects = Vec::new();
@@ -316,6 +330,21 @@ impl ClusterPort for KubernetesCluster {
                 request.create(&PostParams::default(), review.into_bytes()).map_err(kube::Error::BuildRequest)?;
             let answer: Value = self.bounded(self.client.request(request)).await?;
             Ok(json::at(&answer, &["status", "allowed"]) == Some(&Value::Bool(true)))
+        })
+    }
+
+    fn rights<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<Rights, ClusterError>> {
+        #[derive(Deserialize)]
+        struct RulesReview {
+            status: Rights,
+        }
+        Box::pin(async move {
+            // A review needs a namespace. One that cannot exist has no Roles, so only the cluster-wide rules remain.
+            let namespace = if namespace.is_empty() { "all.namespaces" } else { namespace };
+            let review = serde_json::json!({"spec": {"namespace": namespace}}).to_string();
+            let request = Request::new("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews");
+            let review: RulesReview = self.send(request.create(&PostParams::default(), review.into_bytes())).await?;
+            Ok(review.status)
         })
     }
 

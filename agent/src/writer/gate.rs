@@ -16,8 +16,8 @@ use windlass_engine::{Packed, writer::WriteBlock};
 
 use super::{SharedWriter, describe};
 use crate::cluster::{
-    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
-    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
+    Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Dependent, Discovery, ExecRequest, ExecSession,
+    Freshness, LogLines, LogRequest, ObjectFilter, ResourceType, Rights, Target, WatchGuard, Write, WriteOptions,
 };
 
 /// The maximum time that a write waits for its permit. It covers one update of the Lease on a slow API server.
@@ -145,6 +145,18 @@ impl ClusterPort for GatedCluster {
         reduce: fn(Packed) -> Packed,
     ) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {
         self.inner.list_packed(resource, namespace, selector, reduce)
+    }
+
+    fn rights<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<Rights, ClusterError>> {
+        self.inner.rights(namespace)
+    }
+
+    fn dependents<'a>(
+        &'a self,
+        resource: &'a ResourceType,
+        namespace: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Dependent>, ClusterError>> {
+        self.inner.dependents(resource, namespace)
     }
 
     fn inherited<'a>(&'a self, resource: &'a ResourceType) -> BoxFuture<'a, Result<Vec<Packed>, ClusterError>> {

@@ -59,6 +59,7 @@ class Tree extends View {
       const kinds = [...new Set(nodes.map(({ kind }) => kind))].sort();
       return [
         degradedNotice(nodes),
+        asArray(value.warnings).map((warning) => notice("idle", "The tree may be incomplete", warning)),
         param("resource") && !chosen && notice("idle", "The selected resource no longer exists", param("resource")),
         row(
           search("Search resources"),

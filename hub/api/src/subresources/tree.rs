@@ -1,16 +1,22 @@
 //! Builds Argo CD's `ApplicationTree` from status reports. The resources of each child Application appear below that
 //! Application.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use windlass_formats::json as fields;
 use windlass_hub_core::{ObjectKey, app_of_apps};
 use windlass_model::{application_status::ApplicationStatus, manifest::ResourceKey, resource::Kind};
-use windlass_protocol::ask::TreeNode;
+use windlass_protocol::ask::{TreeNode, UnlistedKind};
 
 use crate::{kubernetes::object::View, server::response};
 
 /// The maximum number of nodes in a resource tree. Further nodes are omitted.
 const NODES_MAX: usize = 10_000;
+/// The maximum number of kinds that one warning names. A service account may lack the permissions for hundreds.
+const NAMED_KINDS_MAX: usize = 5;
+/// The maximum number of warnings of a tree. Each kind can fail with its own message.
+const WARNINGS_MAX: usize = 5;
 
 /// Returns the resource tree of an Application. `application` must include `status.resources`, and `owned` contains the
 /// live nodes that the agent returned.
@@ -41,6 +47,34 @@ pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
         }
     }
     json!({"nodes": nodes, "orphanedNodes": orphaned, "hosts": []})
+}
+
+/// Adds the kinds that the agent could not list to a tree, and one warning for each cause. Argo CD has neither field.
+pub(crate) fn with_unlisted_kinds(mut tree: Value, unlisted: &[UnlistedKind]) -> Value {
+    if unlisted.is_empty() {
+        return tree;
+    }
+    let mut by_cause: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for UnlistedKind { group, kind, forbidden, message } in unlisted {
+        let cause =
+            if *forbidden { "the agent or the project's service account lacks the permission" } else { message };
+        by_cause.entry(cause).or_default().push(if group.is_empty() {
+            kind.clone()
+        } else {
+            format!("{kind}.{group}")
+        });
+    }
+    let warnings = by_cause.into_iter().take(WARNINGS_MAX).map(|(cause, mut kinds)| {
+        let more = match kinds.len().saturating_sub(NAMED_KINDS_MAX) {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        kinds.truncate(NAMED_KINDS_MAX);
+        format!("failed to list {}{more}: {cause}", kinds.join(", "))
+    });
+    response::put(&mut tree, "warnings", warnings.collect());
+    response::put(&mut tree, "unlistedKinds", json!(unlisted));
+    tree
 }
 
 fn add_resource_nodes(view: &View, application: &Value, parent: Option<&str>, depth: usize, nodes: &mut Vec<Value>) {

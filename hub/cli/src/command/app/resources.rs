@@ -95,7 +95,7 @@ pub(super) async fn resources(client: &Client, options: Resources, output: &mut 
         None | Some(ResourcesFormat::Tree) => false,
         Some(ResourcesFormat::TreeDetailed) => true,
     };
-    let tree = client.get(&format!("{address}/resourcetree")).await?;
+    let tree = read_tree(client, &address, output).await?;
     let mut table = Table::new(&["GROUP", "KIND", "NAMESPACE", "NAME", "ORPHANED"]);
     if detailed {
         table = table.columns(&["AGE", "HEALTH", "REASON"]);
@@ -123,6 +123,15 @@ pub(super) async fn resources(client: &Client, options: Resources, output: &mut 
     output.table(&table)
 }
 
+/// Returns the resource tree of the Application at `address`, and prints its warnings.
+async fn read_tree(client: &Client, address: &str, output: &mut Output) -> Result<Value> {
+    let tree = client.get(&format!("{address}/resourcetree")).await?;
+    for warning in view::items(&tree, &["warnings"]).filter_map(Value::as_str) {
+        output.print_message(format!("Warning: the tree may be incomplete: {warning}"));
+    }
+    Ok(tree)
+}
+
 fn table(list: &Value, output: &mut Output) -> Result<()> {
     let mut table = Table::new(&["GROUP", "KIND", "NAMESPACE", "NAME", "ORPHANED", "STATUS", "HEALTH"]);
     for resource in list.as_array().into_iter().flatten() {
@@ -143,7 +152,7 @@ fn table(list: &Value, output: &mut Output) -> Result<()> {
 /// Prints the resource tree for `app get -o tree`, combined with the sync status and health from the Application's
 /// status.
 pub(super) async fn app_tree(client: &Client, app: &Value, detailed: bool, output: &mut Output) -> Result<()> {
-    let tree = client.get(&format!("{}/resourcetree", app_path(&super::key(app)))).await?;
+    let tree = read_tree(client, &app_path(&super::key(app)), output).await?;
     let rows = view::resource_rows(app);
     let narrow: &[&str] = &["KIND/NAME", "STATUS", "HEALTH", "MESSAGE"];
     let mut table =
