@@ -338,6 +338,8 @@ fn api_server_command(tools: &Tools, dir: &Workdir, etcd: &Etcd, name: &str, por
         "--service-cluster-ip-range=10.0.0.0/16",
         "--endpoint-reconciler-type=none", // A loopback address is not a valid endpoint.
         "--disable-admission-plugins=TaintNodesByCondition", // the node would stay tainted
+        // The node has no such address, so a request for logs fails without a DNS lookup of the node's name.
+        "--kubelet-preferred-address-types=ExternalIP",
         "--allow-privileged=true",
         "--shutdown-watch-termination-grace-period=0s",
     ]);
