@@ -43,7 +43,8 @@ async fn application_events_come_from_the_hub() {
     hub.create(events, &event("earlier", "web", &json!("of another life"))).await;
     let list = hub.get(&format!("{APPLICATIONS}/web/events")).await.body;
     assert_eq!(list["kind"], "EventList");
-    let names: Vec<_> = list["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();
+    let items = list["items"].as_array().unwrap().iter().filter(|item| item["reason"] != "ResourceCreated");
+    let names: Vec<_> = items.map(|item| &item["metadata"]["name"]).collect();
     assert_eq!(names, ["one"]);
 }
 
