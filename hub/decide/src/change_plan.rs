@@ -28,7 +28,7 @@ pub use self::{
     builder::{ApplicationChange, PlanBuilder},
     dependencies::dependency_findings,
     draft::{Draft, ParentGate, SetChanges, commands::SearchedRemovals, declared, living},
-    fates::{Fate, Work},
+    fates::{Fate, Work, deployed},
     forecast::{
         ACTIONS_PATH, ActionRequest, ActionResponse, ActionResult, ActionSpec, ChangedObject, FORECASTS_PATH, Forecast,
         ForecastApplication, ForecastGroup, ForecastNote, HiddenEffects, RequestRefusal,

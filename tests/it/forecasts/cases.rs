@@ -7,7 +7,7 @@ use windlass_tests::scenario;
 
 use super::{
     actions::annotate,
-    fleet::{OWN, delete, name_of, patch, sync},
+    fleet::{OWN, delete, name_of, patch, post, sync},
     play::Play,
     repository::{CHILDREN, GATED},
 };
@@ -64,6 +64,21 @@ fn a_retry_repeats_a_sync_that_has_failed_without_a_change() -> Result<()> {
         let retry = annotate(format!("{path}/{}", name_of(&failed)), DECISION_ANNOTATION, &json!("retry"));
         let effects = play.check(&[retry]).await?;
         ensure!(effects.contains("Create north:shop/risky"), "{effects}");
+        play.finish().await.map(drop)
+    })
+}
+
+#[test]
+fn the_end_of_a_freeze_releases_the_applications_of_a_deleted_set() -> Result<()> {
+    scenario(async {
+        let mut play = Play::start(1).await?;
+        let freezes = format!("{OWN}/freezes");
+        play.check(&[post(freezes.clone(), json!({"reason": "sale", "selector": format!("team={GATED}")}))]).await?;
+        let effects = play.check(&[delete(format!("{ARGO}/applicationsets/{GATED}"))]).await?;
+        ensure!(effects.is_empty(), "the freeze has not stopped the deletion: {effects}");
+        let freeze = play.fleet.list(&freezes).await?.pop().context("no freeze")?;
+        let effects = play.check(&[delete(format!("{freezes}/{}", freeze["id"].as_str().unwrap()))]).await?;
+        ensure!(effects.contains("Delete north:shop/data"), "{effects}");
         play.finish().await.map(drop)
     })
 }

@@ -128,7 +128,7 @@ pub(super) fn claims(forecast: &Forecast) -> Vec<Claim> {
         deleted.extend((group.action == ApplicationAction::Delete).then_some(&application.name));
         let mut add =
             |claim: Claim| match claims.iter_mut().find(|it: &&mut Claim| is_successor && it.place == claim.place) {
-                Some(first) if claim.effects.contains(&Create) => first.effects.push(Recreate),
+                Some(first) if claim.effects.contains(&Create) => first.effects.extend([Create, Recreate]),
                 Some(first) => first.effects.extend(claim.effects),
                 None => claims.push(claim),
             };
@@ -172,13 +172,29 @@ pub(super) fn warnings(forecast: &Forecast) -> BTreeSet<Place> {
     claims(forecast).into_iter().filter(|claim| claim.warns).map(|claim| claim.place).collect()
 }
 
+/// Returns the cluster and namespace of each Application that is created again, if the forecast admits that it cannot know the
+/// revision. Only the deletions can be compared there.
+fn places_of_unknown_successors(forecast: &Forecast) -> BTreeSet<(&str, &str)> {
+    let applications =
+        |action| forecast.groups.iter().filter(move |it| it.action == action).flat_map(|it| &it.applications);
+    let notes = forecast.unknowns.iter().filter(|note| note.message.contains("once the deletion has ended"));
+    let unknown = Vec::from_iter(notes.flat_map(|note| &note.objects));
+    let successors =
+        applications(ApplicationAction::Create).filter(|it| unknown.iter().any(|key| key.ends_with(&it.name)));
+    successors.filter_map(|it| Some((it.cluster.as_str(), it.name.split(['/', '-']).nth(1)?))).collect()
+}
+
 /// Returns each way in which a forecast differs from what happened.
 pub(super) fn differences(forecast: &Forecast, before: &Snapshot, after: &Snapshot) -> Vec<String> {
-    let (claims, changes, mut found) = (claims(forecast), changes(before, after), Vec::new());
+    let (claims, mut changes, mut found) = (claims(forecast), changes(before, after), Vec::new());
+    let open = places_of_unknown_successors(forecast);
+    let is_open = |place: &Place| open.contains(&(place.cluster.as_str(), place.namespace.as_str()));
+    changes.retain(|place, effect| effect.is_harmful() || !is_open(place));
     for Claim { place, action, effects, waits, .. } in &claims {
         let effect = Effect::between(before.get(place), after.get(place));
         let is_outstanding = *waits && !changes.contains_key(place);
-        if !effects.contains(&effect) && !is_outstanding {
+        let has_returned = is_open(place) && effect == Effect::Recreate && effects.contains(&Effect::Delete);
+        if !effects.contains(&effect) && !is_outstanding && !has_returned {
             found.push(format!("{place}: the forecast has {action}, but the effect is {effect:?}"));
         }
     }

@@ -116,9 +116,9 @@ impl Play {
     }
 
     fn fail(&mut self, failure: impl fmt::Display) {
-        let (step, recent) = (self.history.len() - 1, &self.history[self.history.len().saturating_sub(8)..]);
-        eprintln!("{}\nwrong: {failure}", recent.join("\n"));
-        self.failures.push(format!("at {step}: {failure}"));
+        // A long run takes many minutes, so `--nocapture` shows each failure at once.
+        eprintln!("{}\nwrong: {failure}", self.history.join("\n"));
+        self.failures.push(format!("at {}: {failure}", self.history.len() - 1));
     }
 
     async fn turn(&mut self) -> Result<()> {
@@ -300,7 +300,8 @@ fn summarize(moment: &str, applications: &[Value], problems: &str) -> String {
     for application in applications {
         let (name, status, spec) = (name_of(application), &application["status"], &application["spec"]);
         let place = format!("{}:{}/", spec["destination"]["name"], spec["destination"]["namespace"]).replace('"', "");
-        if problems.contains(&place) || problems.contains(&format!("argocd/{name}")) {
+        let is_parent = name == super::repository::CHILDREN && problems.contains("kid");
+        if problems.contains(&place) || problems.contains(&format!("argocd/{name}")) || is_parent {
             let blockers = Vec::from_iter(
                 items(&status["blockers"])
                     .iter()

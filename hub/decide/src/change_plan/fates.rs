@@ -8,6 +8,7 @@ use windlass_hub_core::{
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     restraint::Restraint,
     rollouts::placement,
+    state::AssignmentRecord,
 };
 use windlass_model::{
     ids::NamespacedName,
@@ -190,9 +191,9 @@ impl FateReader<'_> {
             let policy = self.state.assignment(parent).and_then(|record| record.policy.automated);
             living(self.state, &ObjectKey::application(parent)).is_some() && policy.is_some_and(|it| it.self_heal)
         };
-        let is_healed = self.rehearsal.written.contains(&key)
-            && living(live, &key)?.parent(live.control_namespace()).is_some_and(heals);
-        let assignment = live.assignment(name).filter(|_| is_healed || self.rehearsal.returning.contains(name))?;
+        let parent = living(live, &key).and_then(|record| record.parent(live.control_namespace()));
+        let is_healed = self.rehearsal.written.contains(&key) && parent.is_some_and(heals);
+        let assignment = deployed(live, name).filter(|_| is_healed || self.rehearsal.returning.contains(name))?;
         let version = match live.ledger().track(name).and_then(|(.., track)| track.running()) {
             Some(running) => Arc::clone(&running.version),
             None => Arc::new(Version::new(assignment.target.clone()?, placement(assignment))),
@@ -323,6 +324,17 @@ impl FateReader<'_> {
         let mut tombstones = self.state.clusters_deleting(name).flat_map(|(_, cluster)| cluster.tombstones.values());
         tombstones.any(|it| it.uid == record.uid && it.cascade != Cascade::Orphan)
     }
+}
+
+/// Returns the assignment under which an Application has its resources. A deletion that was sent has only a copy of it.
+#[must_use]
+pub fn deployed<'a>(live: &'a State, name: &NamespacedName) -> Option<&'a AssignmentRecord> {
+    if let Some(record) = live.assignment(name) {
+        return Some(record);
+    }
+    let uid = &live.object(&ObjectKey::application(name)).filter(|record| record.deleting)?.uid;
+    let mut endings = live.clusters_deleting(name).flat_map(|(cluster, _)| live.endings_of(cluster));
+    endings.find(|(other, record)| *other == name && record.uid == *uid).map(|(_, record)| record)
 }
 
 /// Returns why the agent of the Cluster with this UID cannot begin new work now.

@@ -64,11 +64,13 @@ pub struct Rehearsal {
     pub(super) woken: BTreeSet<NamespacedName>,
     /// The Applications whose data stops waiting for a broken Application, or for a rollout that may be rolled back.
     pub(super) woken_data: BTreeSet<NamespacedName>,
-    /// The Applications that the requests delete, and that their ApplicationSet still generates.
+    /// The deleted Applications that an ApplicationSet still generates.
     pub(super) returning: BTreeSet<NamespacedName>,
     /// The manual syncs that have started, each with the safeguards that it bypasses.
     pub(super) syncs: BTreeMap<NamespacedName, Vec<Bypass>>,
     pub(super) findings: Vec<(ObjectKey, Finding)>,
+    /// The released deletions for which an ApplicationSet has been generated again. A budget or a receiver can still delay them.
+    released: BTreeSet<NamespacedName>,
     renders: Renders,
 }
 
@@ -91,6 +93,7 @@ impl Rehearsal {
             returning: BTreeSet::new(),
             syncs: BTreeMap::new(),
             findings: Vec::new(),
+            released: BTreeSet::new(),
             renders: Renders::default(),
         }
     }
@@ -276,7 +279,10 @@ impl Rehearsal {
             let dropped = [&key, &owner].into_iter().find(|it| self.is_pruned_by_parent(it));
             match dropped.and_then(|it| Some((it, state.object(it)?.parent(state.control_namespace())?))) {
                 Some((dropped, parent)) => self.prune_child::<G>(parent, dropped),
-                None => sets.extend((owner.kind == Kind::ApplicationSet).then_some(owner)),
+                None if owner.kind == Kind::ApplicationSet && self.released.insert(name.clone()) => {
+                    _ = sets.insert(owner)
+                }
+                None => {}
             }
         }
         sets

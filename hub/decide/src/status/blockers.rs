@@ -30,7 +30,7 @@ use windlass_model::{
 };
 
 pub use self::{
-    deletions::{AwaitedReceiver, receiver_of_deletion},
+    deletions::{AwaitedReceiver, receiver_of_deletion, receiver_of_resources},
     owners::{OUTDATED_APPLICATIONS, Owners, SetBlockers},
 };
 

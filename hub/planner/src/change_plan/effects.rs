@@ -48,6 +48,7 @@ const PARSED_MAX: usize = 128;
 
 const UNREADABLE_REPORT: &str = "the agent's last report cannot be read, so more resources may be deleted";
 const UNLISTED_DELETION: &str = "the deletion has begun, and the hub no longer has the list of its resources";
+const LATER_REVISION: &str = "the new Application gets the revision that is current once the deletion has ended";
 const UNREADABLE_BUNDLE: &str = "the manifests cannot be read, so the effect on the resources is unknown";
 
 /// The work that an action causes for one Application.
@@ -136,7 +137,7 @@ impl EffectReader {
             return ResourceEffects::incomplete(UNREADABLE_BUNDLE);
         };
         let resources = self.without_moves(&prediction, (live, draft), name).await;
-        let mut resources = self.with_receiver_wait(resources, (live, draft), name);
+        let mut resources = waits::with_receiver_wait(resources, (live, draft), name);
         // Another request of the same action can delete a child that its parent keeps.
         let is_outdated = |it: &ChangedResource| {
             let key = hub_key(&it.key).filter(|_| it.action == ResourceAction::Keep);
@@ -162,13 +163,15 @@ impl EffectReader {
         (version, policy): (&Version, &AssignmentPolicy),
         cascades: bool,
     ) -> ResourceEffects {
-        let deletion = self.effects(live, draft, name, Occasion::Deletion { cascades }).await;
-        let deleted: BTreeSet<_> =
-            deletion.resources.iter().filter(|it| it.action.is_deletion()).map(|it| &it.key).collect();
-        let Some(mut case) = Case::of_successor(live, name, (version, policy)) else {
+        let deletion = Case::read(live, draft, name, Occasion::Deletion { cascades });
+        let Some((mut deletion, mut case)) = deletion.zip(Case::of_successor(live, name, (version, policy))) else {
             return ResourceEffects::default();
         };
+        self.read_report(&mut deletion).await;
         self.read_report(&mut case).await;
+        let deletion = self.predict(&deletion, draft).await;
+        let deleted = deletion.iter().flat_map(|it| it.resources.iter()).filter(|it| it.action.is_deletion());
+        let deleted: BTreeSet<&ResourceKey> = deleted.map(|it| &it.key).collect();
         let on_kept = self.predict(&case, draft).await;
         let on_empty = self.predict(&case.without_cluster(), draft).await;
         let Some((on_kept, on_empty)) = on_kept.zip(on_empty) else {
@@ -177,7 +180,9 @@ impl EffectReader {
         let kept =
             on_kept.resources.iter().filter(|it| it.action != ResourceAction::Keep && !deleted.contains(&it.key));
         let resources = kept.chain(on_empty.resources.iter().filter(|it| deleted.contains(&it.key))).cloned().collect();
-        ResourceEffects { resources, ..ResourceEffects::default() }
+        let may_be_newer = live.is_tracked(name) || live.assignment(name).is_none();
+        let unknowns = Vec::from_iter(may_be_newer.then(|| LATER_REVISION.to_owned()));
+        ResourceEffects { resources, unknowns, is_incomplete: false }
     }
 
     /// Adds the agent's last report to a case. Returns false if there is one that cannot be read.

@@ -104,6 +104,9 @@ impl ForecastRun {
         let content = self.services.renderer.stored_content();
         self.rehearsal
             .follow_receivers(|state, it| receiver_of_deletion(state, content, it) == Some(AwaitedReceiver::Stalled));
+        for key in &self.rehearsal.sets_of_deleted() {
+            Box::pin(self.generate(key)).await;
+        }
         self.rehearsal.warn_of_overwrites();
         let fates = self.rehearsal.fates(&CronCalendar, |_| true);
         let mut builder = ForecastBuilder::new(&self.rehearsal, access, key);
@@ -120,9 +123,10 @@ impl ForecastRun {
     async fn follow(&mut self) -> Result<(), PlanError> {
         let (mut changed, mut sets) = (self.rehearsal.written().clone(), BTreeSet::new());
         let mut parents = children::FollowedParents::default();
-        self.rehearsal.follow_freezes();
+        changed.append(&mut self.rehearsal.follow_freezes());
         self.rehearsal.follow_decisions();
         for _ in 0..ROUNDS_MAX {
+            let has_news = !changed.is_empty();
             self.follow_cluster_secrets(&changed);
             changed.append(&mut self.rehearsal.take_changed());
             self.rehearsal.follow_deletions(&mut changed);
@@ -140,7 +144,7 @@ impl ForecastRun {
             sets = self.rehearsal.follow_released_removals::<Rights>();
             Box::pin(self.wake_prunes()).await;
             Box::pin(parents.follow(&mut self.rehearsal, &self.renderer)).await;
-            if !changed.is_empty() {
+            if has_news {
                 sets.append(&mut self.rehearsal.sets_with_receivers());
             }
             changed = self.rehearsal.take_changed();

@@ -67,7 +67,8 @@ impl Rehearsal {
         let names = run.result.iter().flatten().map(|one| &one.name).chain(run.unchanged.values());
         for name in names.map(|name| NamespacedName::new(set.name.namespace.as_str(), name.as_str())) {
             let key = ObjectKey::application(&name);
-            if self.written.contains(&key) && living(&self.requested, &key).is_none() {
+            let Some(old) = self.live.object(&key) else { continue };
+            if living(self.state(Branch::Acted), &key).is_none_or(|record| record.uid != old.uid) {
                 self.returning.insert(name);
             }
         }

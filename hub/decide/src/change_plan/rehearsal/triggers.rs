@@ -15,7 +15,7 @@ use windlass_rollout::{Action, Request};
 
 use super::{Branch, Rehearsal};
 use crate::{
-    change_plan::{Finding, ProblemType, living},
+    change_plan::{Finding, ProblemType, draft::set_error, living},
     planner::{
         Applications, PreparedApplication,
         receivers::{Awaited, stored},
@@ -24,8 +24,9 @@ use crate::{
 };
 
 impl Rehearsal {
-    /// Records the Applications that the requests release from a freeze, or add to one.
-    pub fn follow_freezes(&mut self) {
+    /// Records the Applications that the requests release from a freeze, or add to one. Deletes those whose owner was deleted
+    /// meanwhile, and returns those that are Terminating, whose children follow them.
+    pub fn follow_freezes(&mut self) -> BTreeSet<ObjectKey> {
         let (live, state) = (&self.live, self.acted.draft.state());
         let thawed = live.frozen_applications().filter(|(name, _)| state.frozen(name).is_none());
         self.woken.extend(thawed.map(|(name, _)| name.clone()));
@@ -34,6 +35,12 @@ impl Rehearsal {
             let message = "the Application is frozen: it gets no change, and keeps self-healing";
             self.findings.push((ObjectKey::application(name), Finding::new(ProblemType::Warning, message)));
         }
+        if !self.woken.is_empty() {
+            self.baseline.draft.collect_garbage();
+            self.acted.draft.collect_garbage();
+        }
+        let thawed = self.woken.iter().map(ObjectKey::application);
+        thawed.filter(|key| living(&self.live, key).is_none()).collect()
     }
 
     /// Records the Applications that keep data for a rollback, if a request lets their rollout advance.
@@ -44,7 +51,12 @@ impl Rehearsal {
         for (_, scope) in self.requested.ledger().scopes().filter(|(_, it)| it.requests().iter().any(advances)) {
             let keeping = scope.tracks().filter(|(_, track)| track.guard.keeps_data);
             self.woken_data.extend(keeping.map(|(name, _)| name.clone()));
+            if scope.requests().iter().any(|it| it.action == Action::Decide(Resume)) {
+                let new = scope.tracks().filter(|(_, track)| track.running().is_none() && !track.is_leaving());
+                self.woken.extend(new.map(|(name, _)| name.clone()));
+            }
         }
+        self.touched.extend(self.woken.iter().cloned());
         self.touched.extend(self.woken_data.iter().cloned());
     }
 
@@ -86,6 +98,23 @@ impl Rehearsal {
         sets.filter(|(_, set)| Awaited::stored_in(set).is_some_and(is_affected)).map(|(key, _)| key.clone()).collect()
     }
 
+    /// Returns the ApplicationSets that may create an Application again, whose deletion the requests begin or release.
+    #[must_use]
+    pub fn sets_of_deleted(&self) -> BTreeSet<ObjectKey> {
+        let deleted =
+            self.touched.iter().map(ObjectKey::application).filter(|it| living(&self.requested, it).is_none());
+        let mut sets: BTreeSet<ObjectKey> = deleted.map(|key| app_of_apps::owner(&self.live, &key)).collect();
+        // A new ApplicationSet waits for the names of those that a freeze has kept from an earlier one.
+        let is_collected =
+            |name: &NamespacedName| living(self.state(Branch::Acted), &ObjectKey::application(name)).is_none();
+        if self.woken.iter().any(is_collected) {
+            let all = self.live.objects(Kind::ApplicationSet, None);
+            sets.extend(all.filter(|(_, set)| set_error(&set.value()).is_some()).map(|(key, _)| key.clone()));
+        }
+        sets.retain(|key| key.kind == Kind::ApplicationSet && living(self.state(Branch::Acted), key).is_some());
+        sets
+    }
+
     /// Returns the Applications whose prunes wait for a receiver, unless they have work anyway.
     #[must_use]
     pub fn waiting_prunes(&self) -> Vec<NamespacedName> {
@@ -121,9 +150,6 @@ impl Rehearsal {
         for key in edited.chain(wanted.map(|(_, record)| record.object.clone())) {
             due.insert(app_of_apps::owner(state, &key));
         }
-        // It also creates an Application again that a user has deleted.
-        let written = changed.iter().filter(|key| key.kind == Kind::Application && self.written.contains(key));
-        due.extend(written.filter(|key| living(state, key).is_none()).map(|key| app_of_apps::owner(&self.live, key)));
         due.retain(|key| key.kind == Kind::ApplicationSet && living(state, key).is_some());
         due
     }

@@ -41,7 +41,17 @@ pub fn receiver_of_deletion(
     let cluster = state.ending_cluster(name, &record.uid)?;
     let reported = || stored(&record.value()).iter().find_map(reported_in);
     let resources = || known_resources(state, content, (cluster, name), reported());
-    let (receiver, _) = awaited_receiver(state, cluster, (name, record), resources)?;
+    receiver_of_resources(state, (name, record), resources)
+}
+
+/// Does the same for some of the Application's resources.
+#[must_use]
+pub fn receiver_of_resources(
+    state: &State,
+    (name, record): (&NamespacedName, &ObjectRecord),
+    resources: impl FnOnce() -> BTreeSet<ResourceKey>,
+) -> Option<AwaitedReceiver> {
+    let (receiver, _) = awaited_receiver(state, state.ending_cluster(name, &record.uid)?, (name, record), resources)?;
     let stalls = state.object(&ObjectKey::application(&receiver)).is_some_and(|it| is_stalled(state, &receiver, it));
     Some(if stalls { AwaitedReceiver::Stalled } else { AwaitedReceiver::Progressing })
 }

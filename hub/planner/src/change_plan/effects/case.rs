@@ -2,9 +2,12 @@
 //! so a fleet has few different ones.
 
 use serde::{Deserialize, Serialize};
-use windlass_decide::agents::{
-    agent_upgrade::ignores_confirmations,
-    rules::{self, argo_cd},
+use windlass_decide::{
+    agents::{
+        agent_upgrade::ignores_confirmations,
+        rules::{self, argo_cd},
+    },
+    change_plan::deployed,
 };
 use windlass_hub_core::{ObjectKey, State, state::AssignmentRecord};
 use windlass_model::{
@@ -100,16 +103,6 @@ pub(super) struct SyncCase {
 
 fn digest(bundle: Option<&BundleRef>) -> Option<Digest> {
     bundle.map(|bundle| bundle.digest)
-}
-
-/// Returns the assignment under which an Application has its resources. A deletion that was sent has only a copy of it.
-pub(super) fn deployed<'a>(live: &'a State, name: &NamespacedName) -> Option<&'a AssignmentRecord> {
-    if let Some(record) = live.assignment(name) {
-        return Some(record);
-    }
-    let uid = &live.object(&ObjectKey::application(name)).filter(|record| record.deleting)?.uid;
-    let mut endings = live.clusters_deleting(name).flat_map(|(cluster, _)| live.endings_of(cluster));
-    endings.find(|(other, record)| *other == name && record.uid == *uid).map(|(_, record)| record)
 }
 
 impl Case {

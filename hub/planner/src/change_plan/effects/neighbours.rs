@@ -8,7 +8,7 @@ use std::{
 };
 
 use tokio::sync::OnceCell;
-use windlass_decide::change_plan::ChangedResource;
+use windlass_decide::change_plan::{ChangedResource, deployed};
 use windlass_engine::forecast::{Effect, ResourceEffect, UntrackCause};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
@@ -19,7 +19,7 @@ use windlass_model::{
     status::blocker::Reason,
 };
 
-use super::{EffectReader, case::deployed, lock, prediction::Prediction};
+use super::{EffectReader, lock, prediction::Prediction};
 use crate::change_plan::{
     living,
     resources::{action_of, explain},

@@ -6,7 +6,7 @@ use tokio::sync::Mutex;
 use windlass_decide::{
     change_plan::{ChangedResource, ResourceAction},
     planner::receivers::{Awaited, stored},
-    status::blockers::{AwaitedReceiver, receiver_of_deletion},
+    status::blockers::{AwaitedReceiver, receiver_of_resources},
 };
 use windlass_engine::forecast::Effect;
 use windlass_hub_core::{ObjectKey, State};
@@ -88,34 +88,33 @@ impl EffectReader {
             !rules.is_evaluating_receiver && matches!(data, Some(Awaited::Repair(_) | Awaited::EarlierStep(_)));
         self.predict(case, draft).await
     }
+}
 
-    /// Marks the data that a deleted Application keeps for a broken one. If it already waits, only that data is left.
-    pub(super) fn with_receiver_wait(
-        &self,
-        resources: Arc<[ChangedResource]>,
-        (live, draft): (&State, &State),
-        name: &NamespacedName,
-    ) -> Arc<[ChangedResource]> {
-        let is_data = |it: &ChangedResource| it.may_hold_data && it.action == ResourceAction::Delete;
-        let waits = |state: &State| {
-            let Some(record) = state.object(&ObjectKey::application(name)).filter(|it| it.deleting) else {
-                return false;
-            };
-            let content = self.services.renderer.stored_content();
-            receiver_of_deletion(state, content, (name, record)) == Some(AwaitedReceiver::Stalled)
+/// Marks the data that a deleted Application keeps for a broken one. If it already waits, only that data is left.
+pub(super) fn with_receiver_wait(
+    resources: Arc<[ChangedResource]>,
+    (live, draft): (&State, &State),
+    name: &NamespacedName,
+) -> Arc<[ChangedResource]> {
+    let is_data = |it: &ChangedResource| it.may_hold_data && it.action == ResourceAction::Delete;
+    let waits = |state: &State| {
+        let Some(record) = state.object(&ObjectKey::application(name)).filter(|it| it.deleting) else {
+            return false;
         };
-        if !resources.iter().any(is_data) {
-            return resources;
-        }
-        let (has_waited, will_wait) = (waits(live), waits(draft));
-        if !has_waited && !will_wait {
-            return resources;
-        }
-        let mut left = resources.to_vec();
-        left.retain(|it| !has_waited || is_data(it));
-        for resource in left.iter_mut().filter(|it| will_wait && is_data(it)) {
-            resource.reason = explain(Effect::DeleteLater(Reason::UnknownReceiver));
-        }
-        left.into()
+        let data = || resources.iter().filter(|it| is_data(it)).map(|it| it.key.clone()).collect();
+        receiver_of_resources(state, (name, record), data) == Some(AwaitedReceiver::Stalled)
+    };
+    if !resources.iter().any(is_data) {
+        return resources;
     }
+    let (has_waited, will_wait) = (waits(live), waits(draft));
+    if !has_waited && !will_wait {
+        return resources;
+    }
+    let mut left = resources.to_vec();
+    left.retain(|it| !has_waited || is_data(it));
+    for resource in left.iter_mut().filter(|it| will_wait && is_data(it)) {
+        resource.reason = explain(Effect::DeleteLater(Reason::UnknownReceiver));
+    }
+    left.into()
 }
