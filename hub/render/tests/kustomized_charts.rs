@@ -94,8 +94,7 @@ fn missing_charts_are_requested_together_and_found_once_mounted() {
         wanted("app/charts", "oci://registry.example/charts", ">0.0.0-0"),
     ];
     assert_eq!(missing.dependencies(), expected.iter().collect::<Vec<_>>(), "{missing}");
-    let how =
-        "`helm pull web --repo https://charts.example/stable --version 1.x --untar --untardir charts/web-1.x`";
+    let how = "`helm pull web --repo https://charts.example/stable --version 1.x --untar --untardir charts/web-1.x`";
     assert!(missing.to_string().contains(how), "{missing}");
 
     let mut mounted = MountedTree::new(tree);

@@ -224,7 +224,7 @@ fn transformer(build: &mut Build<'_, '_>, level: &Level<'_>, config: &Resource) 
         "AnnotationsTransformer" => one(Transformer::Labels { pairs: fields.annotations, specs }),
         "LabelTransformer" => one(Transformer::Labels { pairs: fields.labels, specs }),
         "HashTransformer" => one(Transformer::Hash),
-        "ImageTagTransformer" => one(Transformer::Images { image: fields.image, specs }),
+        "ImageTagTransformer" => one(Transformer::Images { images: vec![fields.image], specs }),
         "ReplicaCountTransformer" => one(Transformer::Replicas { replica: fields.replica, specs }),
         "PrefixTransformer" => one(Transformer::Prefix { prefix: fields.prefix, specs }),
         "SuffixTransformer" => one(Transformer::Suffix { suffix: fields.suffix, specs }),

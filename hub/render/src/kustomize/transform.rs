@@ -30,7 +30,7 @@ pub(super) enum Transformer {
     Suffix { suffix: String, specs: FieldSpecs },
     Labels { pairs: BTreeMap<String, String>, specs: FieldSpecs },
     Replicas { replica: Replica, specs: FieldSpecs },
-    Images { image: Image, specs: FieldSpecs },
+    Images { images: Vec<Image>, specs: FieldSpecs },
     Replacements(Vec<Replacement>),
     Hash,
     ValueAdd { value: String, targets: Vec<ValueTarget> },
@@ -83,11 +83,11 @@ impl ConfiguredTransformer {
             }
             Transformer::ValueAdd { targets, .. } => targets.len(),
             Transformer::Labels { pairs, .. } => pairs.len(),
+            Transformer::Images { images, .. } => images::visits(images),
             Transformer::Namespace { .. }
             | Transformer::Prefix { .. }
             | Transformer::Suffix { .. }
             | Transformer::Replicas { .. }
-            | Transformer::Images { .. }
             | Transformer::Hash => 1,
         };
         each.saturating_mul(map.list.len())
@@ -110,8 +110,8 @@ impl ConfiguredTransformer {
 }
 
 impl Transformer {
-    /// Returns the number of bytes that the transformer may add to each resource. Patches and replacements track their
-    /// own growth.
+    /// Returns the number of bytes that the transformer may add to each resource. Patches, replacements and images track
+    /// their own growth.
     fn text_bytes(&self) -> usize {
         match self {
             Self::Namespace { namespace: text, .. }
@@ -119,10 +119,7 @@ impl Transformer {
             | Self::Suffix { suffix: text, .. } => text.len(),
             Self::ValueAdd { value, targets } => value.len().saturating_mul(targets.len()),
             Self::Labels { pairs, .. } => pairs.iter().map(|(key, value)| key.len() + value.len()).sum(),
-            Self::Images { image, .. } => {
-                image.new_name.len() + image.new_tag.len() + image.tag_suffix.len() + image.digest.len()
-            }
-            Self::Patches(_) | Self::Replacements(_) | Self::Replicas { .. } | Self::Hash => 0,
+            Self::Patches(_) | Self::Replacements(_) | Self::Replicas { .. } | Self::Images { .. } | Self::Hash => 0,
         }
     }
 
@@ -137,7 +134,7 @@ impl Transformer {
             Self::Suffix { suffix, specs } => metadata::suffix(map, schema, suffix, specs),
             Self::Labels { pairs, specs } => metadata::pairs(map, schema, pairs, specs),
             Self::Replicas { replica, specs } => replicas(map, schema, replica, specs),
-            Self::Images { image, specs } => images::apply(map, schema, image, specs, reader),
+            Self::Images { images, specs } => images::apply(map, schema, images, specs, reader),
             Self::Replacements(replacements) => replacement::apply(map, schema, replacements, reader),
             Self::Hash => add_hashes(map, schema),
             Self::ValueAdd { value, targets } => add_value(map, schema, value, targets),

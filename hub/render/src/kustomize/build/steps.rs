@@ -62,10 +62,12 @@ impl Build<'_, '_> {
             let step = Transformer::Replicas { replica: replica.clone(), specs: config.replicas.clone() };
             steps.push("ReplicaCountTransformer", step);
         }
-        for image in &kustomization.images {
+        // The metadata of a build lists each entry as a transformer.
+        let together = if level.origin.is_some() { 1 } else { kustomization.images.len().max(1) };
+        for images in kustomization.images.chunks(together) {
             steps.push(
                 "ImageTagTransformer",
-                Transformer::Images { image: image.clone(), specs: config.images.clone() },
+                Transformer::Images { images: images.to_vec(), specs: config.images.clone() },
             );
         }
         if !kustomization.replacements.is_empty() {

@@ -1,6 +1,9 @@
 //! The image transformer, which sets the name, tag and digest of container images in any list of containers.
 
-use std::borrow::Cow;
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use regex::Regex;
 use windlass_formats::yaml::{Node, Scalar};
@@ -12,30 +15,117 @@ use crate::{
         fieldspec::FieldSpecs,
         file::Image,
         pattern,
+        resource::Resource,
         resource_map::ResourceMap,
         schema::Schema,
     },
     reader::Reader,
 };
 
+/// Applies the entries in their order, so that one can match the result of an earlier one.
 pub(super) fn apply(
     map: &mut ResourceMap,
     schema: &Schema,
-    image: &Image,
+    images: &[Image],
     specs: &FieldSpecs,
     reader: &mut Reader<'_>,
 ) -> Result<(), Problem> {
-    let name = Name::new(&image.name).unwrap_or_else(|problem| {
-        reader.warnings.push(format!("an entry of images matches nothing: {}", problem.message));
-        Name::Invalid
-    });
-    let update = Update { image, name };
+    let mut updates = Vec::new();
+    for image in images {
+        let name = Name::new(&image.name).unwrap_or_else(|problem| {
+            reader.warnings.push(format!("an entry of images matches nothing: {}", problem.message));
+            Name::Invalid
+        });
+        updates.push(Update { image, name });
+    }
+    let index = EntryIndex::new(&updates);
     for resource in map.list.iter_mut().filter(|resource| resource.id.gvk.kind != "CustomResourceDefinition") {
-        update.walk(&mut resource.node)?;
-        specs.apply(&mut resource.node, &resource.id, Create::No, &mut |node| update.set(node))?;
-        resource.refresh(schema);
+        let mut from = 0;
+        loop {
+            let mut next = updates.len();
+            visit(resource, specs, &mut |node| {
+                let Node::Scalar(scalar) = node else { return Err(wrong_kind("ScalarNode", node)) };
+                next = index.first_candidate(&scalar.text, from).map_or(next, |found| found.min(next));
+                Ok(())
+            })?;
+            let Some(update) = updates.get(next) else { break };
+            let Image { new_name, new_tag, digest, tag_suffix, .. } = update.image;
+            reader.charge_bytes(new_name.len() + new_tag.len() + digest.len() + tag_suffix.len())?;
+            visit(resource, specs, &mut |node| update.set(node))?;
+            resource.refresh(schema);
+            from = next + 1;
+        }
     }
     Ok(())
+}
+
+/// Returns how often [`apply`] visits a resource whose images match no plain name.
+pub(super) fn visits(images: &[Image]) -> usize {
+    1 + images.iter().filter(|image| !is_plain(&image.name)).count()
+}
+
+type Visitor<'v> = &'v mut dyn FnMut(&mut Node) -> Result<(), Problem>;
+
+/// Visits each image of a resource. As in Kustomize, one that a field spec also selects is visited twice.
+fn visit(resource: &mut Resource, specs: &FieldSpecs, visitor: Visitor<'_>) -> Result<(), Problem> {
+    walk(&mut resource.node, visitor)?;
+    specs.apply(&mut resource.node, &resource.id, Create::No, visitor)
+}
+
+/// Visits the images in every list called `containers` or `initContainers` at any depth.
+fn walk(node: &mut Node, visitor: Visitor<'_>) -> Result<(), Problem> {
+    match node {
+        Node::Scalar(_) => Ok(()),
+        Node::Sequence(items) => items.iter_mut().try_for_each(|item| walk(item, visitor)),
+        Node::Mapping(entries) => entries.iter_mut().try_for_each(|(key, value)| {
+            walk(value, visitor)?;
+            match value {
+                Node::Sequence(items) if matches!(key.text.as_str(), "containers" | "initContainers") => {
+                    items.iter_mut().try_for_each(|item| container(item, visitor))
+                }
+                _ => Ok(()),
+            }
+        }),
+    }
+}
+
+fn container(item: &mut Node, visitor: Visitor<'_>) -> Result<(), Problem> {
+    if item.is_null() {
+        return Ok(());
+    }
+    if !matches!(item, Node::Mapping(_)) {
+        return Err(wrong_kind("MappingNode", item));
+    }
+    item.get_mut("image").map_or(Ok(()), visitor)
+}
+
+/// The positions of the entries, by the text with which a matching name must end. A dot in a name matches any character.
+struct EntryIndex<'i> {
+    by_ending: BTreeMap<&'i str, Vec<usize>>,
+    lengths: BTreeSet<usize>,
+}
+
+impl<'i> EntryIndex<'i> {
+    fn new(updates: &[Update<'i>]) -> Self {
+        let mut by_ending: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for (position, update) in updates.iter().enumerate() {
+            let ending = match update.name {
+                Name::Plain(name) => name.rsplit('.').next().unwrap_or_default(),
+                Name::Regex(_) | Name::Invalid => "",
+            };
+            by_ending.entry(ending).or_default().push(position);
+        }
+        Self { lengths: by_ending.keys().map(|ending| ending.len()).collect(), by_ending }
+    }
+
+    /// Returns the first entry at or after `from` that may match an image.
+    fn first_candidate(&self, image: &str, from: usize) -> Option<usize> {
+        let ends = image.match_indices([':', '@']).map(|(end, _)| end).chain([image.len()]);
+        let endings =
+            ends.flat_map(|end| self.lengths.range(..=end).filter_map(move |length| image.get(end - length..end)));
+        let positions = endings.filter_map(|ending| self.by_ending.get(ending));
+        positions.filter_map(|all| all.get(all.partition_point(|position| *position < from)).copied()).min()
+    }
 }
 
 struct Update<'i> {
@@ -44,33 +134,6 @@ struct Update<'i> {
 }
 
 impl Update<'_> {
-    /// Visits every list called `containers` or `initContainers` at any depth.
-    fn walk(&self, node: &mut Node) -> Result<(), Problem> {
-        match node {
-            Node::Scalar(_) => Ok(()),
-            Node::Sequence(items) => items.iter_mut().try_for_each(|item| self.walk(item)),
-            Node::Mapping(entries) => entries.iter_mut().try_for_each(|(key, value)| {
-                self.walk(value)?;
-                match value {
-                    Node::Sequence(items) if matches!(key.text.as_str(), "containers" | "initContainers") => {
-                        items.iter_mut().try_for_each(|item| self.container(item))
-                    }
-                    _ => Ok(()),
-                }
-            }),
-        }
-    }
-
-    fn container(&self, item: &mut Node) -> Result<(), Problem> {
-        if item.is_null() {
-            return Ok(());
-        }
-        if !matches!(item, Node::Mapping(_)) {
-            return Err(wrong_kind("MappingNode", item));
-        }
-        item.get_mut("image").map_or(Ok(()), |image| self.set(image))
-    }
-
     fn set(&self, node: &mut Node) -> Result<(), Problem> {
         let Node::Scalar(scalar) = node else { return Err(wrong_kind("ScalarNode", node)) };
         if scalar.is_null() || !self.name.fits(&scalar.text) {
@@ -120,10 +183,13 @@ enum Name<'i> {
     Invalid,
 }
 
+fn is_plain(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'/' | b':' | b'.' | b'@'))
+}
+
 impl<'i> Name<'i> {
     fn new(name: &'i str) -> Result<Self, Problem> {
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'/' | b':' | b'.' | b'@');
-        if name.bytes().all(plain) {
+        if is_plain(name) {
             return Ok(Self::Plain(name));
         }
         let whole = format!("^{name}(:[a-zA-Z0-9_.{{}}-]*)?(@{ALGORITHM}:[a-zA-Z0-9_.{{}}-]*)?$");
