@@ -239,12 +239,13 @@ impl Reconciler {
 
     /// Processes an outcome whose objects are already packed; see [`Self::handle_outcome`].
     pub fn handle_packed_outcome(&mut self, action: ActionId, outcome: Outcome<Packed>, now: Millis) {
-        let applied = match &outcome {
-            Outcome::Applied(object) => Some(object.key()),
+        let changed = match (&outcome, self.schedule.purpose(action)) {
+            (Outcome::Applied(object), _) => Some(object.key()),
+            (_, Some(Purpose::InspectPods(key) | Purpose::Deletion(key))) => Some(key.clone()),
             _ => None,
         };
         self.settle(action, outcome, now);
-        match applied {
+        match changed {
             Some(key) => self.history.note_resource(view_of!(self), &mut self.record, &key),
             None => self.history.note_all(view_of!(self), &self.record),
         }

@@ -1,7 +1,10 @@
 //! Checks the Pods that a Service selects. If there are Pods but none is ready, the Service is reported as Progressing.
 //! Sync waves ignore this and use only the Service's own health.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use serde_json::Value;
 use windlass_formats::{
@@ -14,14 +17,9 @@ use windlass_model::{
     status::{Health, HealthStatus},
 };
 
-use super::pod_list::selected_by;
 use crate::{
-    action::{Action, Work},
     metadata::Metadata as _,
-    sync::inputs::{
-        live_cache::LiveCache,
-        schedule::{Purpose, Schedule},
-    },
+    sync::inputs::{live_cache::LiveCache, live_objects::Live, schedule::Schedule},
     tracking,
 };
 
@@ -43,39 +41,40 @@ struct ServicePodCheck {
 }
 
 impl ServiceChecks {
-    /// Returns a request for the Pods of a Service whose check is due. A Service with a ready Pod is not checked again
-    /// until the next resync.
-    pub(crate) fn poll(&mut self, cache: &LiveCache, schedule: &mut Schedule, now: Millis) -> Option<Action> {
-        let services = cache.ours_of_kind("", "Service").filter(|(_, live)| live.facts.needs_ready_pods);
-        let services: Vec<(ResourceKey, String)> =
-            services.map(|(key, live)| (key.clone(), live.object.resource_version().to_owned())).collect();
-        self.services.retain(|key, _| services.iter().any(|(known, _)| known == key));
-        let (mut due, mut wake) = (None, None);
-        for (key, version) in services {
-            let check = self.services.entry(key.clone()).or_default();
-            if check.version != version {
-                *check =
-                    ServicePodCheck { version, next: Some(now.plus(FIRST_CHECK_DELAY)), ..ServicePodCheck::default() };
-            }
+    /// Adds the Services whose check is due to `due`. One with a ready Pod is not checked again until the next resync.
+    pub(super) fn collect_due(
+        &mut self,
+        cache: &LiveCache,
+        schedule: &mut Schedule,
+        now: Millis,
+        due: &mut VecDeque<ResourceKey>,
+    ) {
+        let mut count = 0;
+        for (key, live) in cache.ours_of_kind("", "Service").filter(|(_, live)| live.facts.needs_ready_pods) {
+            count += 1;
+            let version = live.object.resource_version();
+            let Some(check) = self.services.get_mut(key).filter(|check| check.version == version) else {
+                let next = now.plus(FIRST_CHECK_DELAY);
+                let check = ServicePodCheck { version: version.to_owned(), next: Some(next), ..Default::default() };
+                self.services.insert(key.clone(), check);
+                schedule.wake(next);
+                continue;
+            };
             match check.next {
-                Some(next) if next <= now && due.is_none() => {
+                Some(next) if next <= now => {
                     check.checks = check.checks.saturating_add(1);
                     check.next =
                         Some(now.plus(Backoff::doubling(FIRST_CHECK_DELAY, CHECK_INTERVAL_MAX).delay(check.checks)));
-                    due = Some(key);
+                    due.push_back(key.clone());
                 }
-                Some(next) => wake = Some(wake.map_or(next, |known: Millis| known.min(next))),
+                Some(next) => schedule.wake(next),
                 None => {}
             }
         }
-        if let Some(wake) = wake {
-            schedule.wake(wake.max(now));
+        if count < self.services.len() {
+            let is_checked = |live: &Live| live.owner == tracking::Owner::Ours && live.facts.needs_ready_pods;
+            self.services.retain(|key, _| cache.get(key).is_some_and(is_checked));
         }
-        let owner = due?;
-        let live = cache.object(&owner)?;
-        let (uid, selector) =
-            (tracking::uid(live).to_owned(), selected_by(&live.parse_fields(&["spec"]), &["spec", "selector"]));
-        Some(schedule.start(Work::Pods { owner: owner.clone(), uid, selector }, Purpose::InspectPods(owner)))
     }
 
     /// Records whether any of a Service's Pods is ready.

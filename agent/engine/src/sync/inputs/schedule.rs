@@ -143,6 +143,10 @@ impl Schedule {
         self.in_flight.values()
     }
 
+    pub(crate) fn purpose(&self, action: ActionId) -> Option<&Purpose> {
+        self.in_flight.get(&action)
+    }
+
     pub(crate) fn is_in_flight(&self, purpose: &Purpose) -> bool {
         self.in_flight().any(|known| known == purpose)
     }
