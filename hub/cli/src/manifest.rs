@@ -81,11 +81,25 @@ pub(crate) fn read_within(
             );
         }
         for file in files {
-            let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-            parse(&file.display().to_string(), &bytes, &mut read, output);
+            parse(&file.display().to_string(), &read_file(&file, limits.bytes)?, &mut read, output);
         }
     }
     Ok(read)
+}
+
+/// Returns the content of a file. A larger one than `limit` is refused before it is read.
+pub(crate) fn read_file(path: &Path, limit: usize) -> Result<Vec<u8>> {
+    let unreadable = || format!("cannot read {}", path.display());
+    let (file, most) = (fs::File::open(path).with_context(unreadable)?, u64::try_from(limit)?);
+    let (size, mut bytes) = (file.metadata().with_context(unreadable)?.len(), Vec::new());
+    if size <= most {
+        // A pipe or a device reports no size.
+        file.take(most + 1).read_to_end(&mut bytes).with_context(unreadable)?;
+    }
+    if size > most || bytes.len() > limit {
+        bail!("{} is larger than the limit of {} MiB: divide it into several files", path.display(), limit >> 20);
+    }
+    Ok(bytes)
 }
 
 fn parse(file: &str, bytes: &[u8], read: &mut ParsedManifests, output: &mut Output) {
@@ -186,6 +200,18 @@ mod tests {
         let (read, _) = read_text(&format!("apiVersion: v1\nkind: ConfigMap\n{body}"));
         assert!(read.manifests.is_empty());
         assert!(read.problems[0].starts_with("a.yaml: line "), "{:?}", read.problems);
+    }
+
+    #[test]
+    fn an_oversized_file_is_refused_without_being_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(1 << 40).unwrap();
+        for path in [file.path(), Path::new("/dev/zero")] {
+            let error = read_file(path, 1 << 20).unwrap_err().to_string();
+            assert!(error.contains("larger than the limit of 1 MiB"), "{error}");
+        }
+        file.as_file().set_len(1 << 20).unwrap();
+        assert_eq!(read_file(file.path(), 1 << 20).unwrap().len(), 1 << 20);
     }
 
     #[test]

@@ -110,7 +110,8 @@ async fn of_hub(client: &Client) -> Result<(Value, Vec<Value>)> {
 }
 
 fn of_file(file: &Path, output: &mut Output) -> Result<(Value, Vec<Value>)> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let bytes = crate::manifest::read_file(file, windlass_formats::yaml::Limits::DEFAULT.bytes)?;
+    let text = String::from_utf8(bytes).with_context(|| format!("cannot read {}", file.display()))?;
     if !text.contains("apiVersion") {
         return Ok((json!({"data": {"policy.csv": text}}), Vec::new()));
     }

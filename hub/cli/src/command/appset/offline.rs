@@ -45,12 +45,14 @@ impl Offline {
             repositories: Repositories::new(directory.map(Path::to_owned)),
         };
         if let Some(path) = clusters {
-            let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+            let bytes = crate::manifest::read_file(path, yaml::Limits::DEFAULT.bytes)?;
             let documents = yaml::values(&bytes, &yaml::Options::default())
                 .map_err(|error| Failure::new(format!("{}: {error}", path.display())))?;
             let mut secrets = BTreeMap::new();
             for document in documents {
-                offline.add(document.value, &mut secrets);
+                for skipped in offline.add(document.value, &mut secrets) {
+                    output.print_message(format!("Warning: {}:{}: skipped {skipped}", path.display(), document.line));
+                }
             }
             // Ordered by Secret name, like an API list. If two Secrets describe the same cluster, the last one is used.
             offline.clusters.extend(secrets.into_values().map(ClusterView::from));
@@ -75,7 +77,9 @@ impl Offline {
         &self.clusters
     }
 
-    fn add(&mut self, value: Value, secrets: &mut BTreeMap<String, ClusterSecret>) {
+    /// Adds the objects of one document, and describes those that no generator can use.
+    fn add(&mut self, value: Value, secrets: &mut BTreeMap<String, ClusterSecret>) -> Vec<String> {
+        let mut skipped = Vec::new();
         let items = match value {
             Value::Array(items) => items,
             mut object if object.get("items").is_some_and(Value::is_array) => {
@@ -89,13 +93,20 @@ impl Offline {
                 "Cluster" => self.clusters.push(ClusterView::of_cluster(&item)),
                 "Secret" => {
                     let name = json::text(&item, &["metadata", "name"]).to_owned();
-                    secrets.extend(ClusterSecret::read(&item).map(|secret| (name, secret)));
+                    match ClusterSecret::read(&item) {
+                        Some(secret) => drop(secrets.insert(name, secret)),
+                        None => skipped.push(format!(
+                            "the Secret {name}: a cluster needs the label argocd.argoproj.io/secret-type: cluster, and a server"
+                        )),
+                    }
                 }
                 "" if item.get("server").is_some() => self.clusters.push(listed(&item)),
+                "" => skipped.push("an entry that has neither `kind` nor `server`".to_owned()),
                 _ => {}
             }
             self.objects.push(item);
         }
+        skipped
     }
 
     /// Returns the Applications that an ApplicationSet generates, in the order of its generators.
