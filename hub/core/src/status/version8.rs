@@ -36,11 +36,8 @@ pub(super) fn notes(change: &TargetChange) -> Cow<'_, BundleNotes> {
 }
 
 fn parse(values: Option<&str>, requirement: Option<&str>) -> BundleNotes {
-    BundleNotes {
-        cluster_values: values.map(|text| serde_json::from_str(text).unwrap_or_default()),
-        requirement: requirement.and_then(|text| text.parse().ok()),
-        ..BundleNotes::default()
-    }
+    let cluster_values = values.map(|text| serde_json::from_str(text).unwrap_or_default());
+    BundleNotes { cluster_values, requirement: requirement.and_then(|text| text.parse().ok()), ..Default::default() }
 }
 
 /// Returns whether a change of any state version reports a failed signature verification.

@@ -1,7 +1,6 @@
 //! The health of an Application of which only some resources exist.
 
 use super::{HealthStatus, ResourceStatus, SyncStatus};
-use crate::resource::Kind;
 
 /// Returns the health that users see in place of a reported Missing, or `None` if they see Missing.
 ///
@@ -14,8 +13,7 @@ pub fn health_of_existing<'a>(resources: impl IntoIterator<Item = &'a ResourceSt
     }
     let of_line = |line: &ResourceStatus| {
         let health = line.health.as_ref().map_or(HealthStatus::Healthy, |health| health.status);
-        let info = Kind::Application.info();
-        let is_child = line.group == info.group && line.kind == info.name;
+        let is_child = line.group == "argoproj.io" && line.kind == "Application";
         match health {
             HealthStatus::Missing if line.status != SyncStatus::Synced && !line.requires_pruning => None,
             _ if line.is_health_ignored => Some(HealthStatus::Healthy),
