@@ -2,8 +2,8 @@
 //! whose owners are gone, foreground and orphan deletion, and Namespace deletion. It also deletes the oldest Rollouts of
 //! deleted owners.
 //!
-//! Runs on the leader after a deletion or a change to an object with owners, and periodically in case a change was
-//! missed.
+//! Runs on the leader after a deletion, a change to an object with owners or the end of a freeze, and periodically in case
+//! a change was missed.
 
 use std::time::Duration;
 
@@ -38,6 +38,11 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
     let mut leadership = replica.raft().leadership();
     let (mut due, mut looked, mut led) = (Instant::now(), Duration::ZERO, false);
     let mut led_since = replica.state().meta().now;
+    let mut freezes = 0;
+    let mut has_ended_freeze = || {
+        let count = replica.state().freezes().count();
+        count < std::mem::replace(&mut freezes, count)
+    };
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
@@ -47,7 +52,7 @@ pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
                 Err(_) => return,
             },
             received = effects.recv() => match received {
-                Ok(effects) if !effects.iter().any(concerns) => continue,
+                Ok(effects) if !has_ended_freeze() && !effects.iter().any(concerns) => continue,
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },
