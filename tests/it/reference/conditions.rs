@@ -297,6 +297,8 @@ fn the_catalogue_has_exactly_the_conditions_of_the_source_code() -> Result<()> {
             defined.extend(defined_names(&text, directory == "agent"));
         }
     }
+    // This is the reason of an API error, in a file that also builds a condition.
+    defined.remove(windlass_decide::rollouts::freezes::EMPTY_SELECTION);
     let mut listed: BTreeSet<String> = CATALOGUE.concat().iter().map(|entry| entry.name.to_owned()).collect();
     listed.extend(Reason::ALL.iter().filter_map(|reason| reason.condition()).map(str::to_owned));
     listed.extend(DELETION_REASONS.map(str::to_owned));

@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use windlass_agent::cluster::EmbeddedCluster;
+use windlass_model::manifest::ResourceKey;
 use windlass_tests::{WAIT_DEADLINE, wait_until};
 
 use super::{
@@ -40,6 +41,25 @@ fn a_swap_of_data_and_a_prune_wait_for_their_approvals_and_a_generated_password_
         until_names(&site.cluster, CLAIM, "swapping", "new-orders").await?;
         succeed(hub, &["app", "confirm-deletion", "confirming"]).await?;
         until_names(&site.cluster, "ConfigMap", "confirming", "settings").await?;
+        site.agent.stop().await
+    })
+}
+
+#[test]
+fn a_password_that_is_rotated_after_the_upgrade_stays() -> Result<()> {
+    with_hubs("hub", has_waits, async |hub, archive| {
+        let site = ConnectedCluster::start(hub, archive, "agent").await?;
+        succeed(hub, &["app", "get", "chart", "--hard-refresh"]).await?;
+        let is_password = |key: &ResourceKey| key.kind == "Secret" && key.namespace == "chart";
+        let (key, mut secret) = contents(&site.cluster).into_iter().find(|(key, _)| is_password(key)).unwrap();
+        secret["data"]["password"] = json!("cm90YXRlZA==");
+        site.cluster.with(|cluster| cluster.patch(&key, &json!({"data": secret["data"]}), "kubectl"))?;
+        // The first command would let self-heal revert the password, and the second would apply the archived bundle.
+        for command in [["app", "get", "chart", "--hard-refresh"], ["app", "sync", "chart", "--timeout=60"]] {
+            succeed(hub, &command).await?;
+            hub.until("chart", |it| same(it, "/status/sync/status", "Synced")).await?;
+            ensure!(find(&site.cluster, "Secret", "chart").as_ref() == Some(&secret), "{command:?} has reverted it");
+        }
         site.agent.stop().await
     })
 }

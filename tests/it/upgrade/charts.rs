@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
-use windlass_tests::{WAIT_DEADLINE, Workdir, scenario, wait_until};
+use windlass_tests::{Workdir, scenario};
 
 use super::{
     released_hub,
@@ -40,8 +40,6 @@ kind: Job
 metadata: {name: migrate, annotations: {helm.sh/hook: pre-upgrade}}
 spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: "job:1"}]}}}
 "#;
-
-const ROTATION: &str = r#"{"stringData": {"password": "rotated"}}"#;
 
 /// Returns the Secret, the template of the Pods, and the UIDs of the Jobs.
 async fn objects(fleet: &Fleet) -> Result<(Value, Value, Vec<String>)> {
@@ -81,17 +79,11 @@ fn an_upgrade_changes_nothing_that_a_chart_has_generated() -> Result<()> {
         let status = fleet.hub.settled("plain", &plain.commit_and_push("text")?).await?["status"].take();
         ensure!(status["conditions"].is_null() && status["history"] == synced["status"]["history"], "{status}");
 
-        let site = fleet.first()?;
-        site.plane.kubectl(&["patch", "secret", "db", "-n", "shop", "-p", ROTATION]).await?;
-        site.plane.kubectl(&["set", "image", "deployment/web", "-n", "shop", "web=drift:1"]).await?;
-        wait_until(WAIT_DEADLINE, "self-heal", async || Ok((objects(&fleet).await?.1 == before.1).then_some(())))
-            .await?;
-        ensure!(decoded(&objects(&fleet).await?.0, "password") == "rotated", "self-heal has reverted the password");
-
         fleet.hub.settled("shop", &push_chart(&repository, &CHART.replace("web:1", "web:2"))?).await?;
         let (secret, ..) = objects(&fleet).await?;
-        ensure!(decoded(&secret, "password") == "rotated", "the next commit has changed the password");
-        ensure!(decoded(&secret, "authority") == decoded(&before.0, "authority"), "the authority has changed");
+        for key in ["password", "authority"] {
+            ensure!(decoded(&secret, key) == decoded(&before.0, key), "the next commit has changed {key}");
+        }
         Ok(())
     })
 }

@@ -94,6 +94,7 @@ fn assert_happened(effects: &[ResourceEffect], before: &Snapshot, after: &Snapsh
     let keys = before.keys().chain(after.keys()).chain(effects.iter().map(|it| &it.key));
     for key in keys.collect::<BTreeSet<_>>() {
         let effect = effects.iter().find(|it| it.key == *key).map(|it| it.effect);
+        let effect = if effect == Some(Effect::UpdateIfDifferent) { Some(Effect::Update) } else { effect };
         let is_as_forecast = match (before.get(key), after.get(key)) {
             (None, None) => false,
             (None, Some(_)) => effect == Some(Effect::Create),

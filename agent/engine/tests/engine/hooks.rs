@@ -363,10 +363,10 @@ fn a_demanded_sync_runs_its_hooks_once_and_is_applied_only_afterwards() {
 #[test]
 fn a_hook_without_a_health_message_reports_its_creation() {
     let mut driver = slow();
-    driver.release(&[hook("migrate", "PreSync", "ok")]);
+    driver.release(&[hook("migrate", "PreSync", "ok"), config("a", "1")]);
     for (duration, phase) in [(SECOND, "Running"), (MINUTE, "Succeeded")] {
         driver.run(duration);
-        let result = driver.status().sync_result[0].clone();
+        let result = driver.status().sync_result.iter().find(|line| line.name == "migrate").cloned().unwrap();
         assert_eq!((result.hook_phase.as_str(), result.message.as_str()), (phase, "job.batch/migrate created"));
     }
 }

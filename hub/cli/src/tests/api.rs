@@ -129,10 +129,14 @@ impl Hub {
         self.store.confirmations.lock().unwrap().clone()
     }
 
-    /// Returns the method and path of every request other than GET, also of those that an action has carried out.
+    /// Returns the method and path of every request that changes something, also of those that an action has carried out.
     pub(super) fn writes(&self) -> Vec<String> {
         let requests = self.store.requests.lock().unwrap();
-        requests.iter().filter(|line| !line.starts_with("GET ")).cloned().collect()
+        requests
+            .iter()
+            .filter(|line| !line.starts_with("GET ") && !line.ends_with("/selfsubjectreviews"))
+            .cloned()
+            .collect()
     }
 
     /// Returns the number of requests for the hub's version.
