@@ -158,5 +158,5 @@ fn charts_share_the_limits_of_their_build() {
 fn the_hint_for_a_missing_chart_shows_no_credentials() {
     let text = "helmCharts:\n- {name: web, repo: 'https://ci:hunter2@charts.example/a?sig=hunter2'}\n";
     let message = refused(tree(text, &[]).as_ref(), "--enable-helm");
-    assert!(message.contains("--repo https://charts.example/a?*** ") && !message.contains("hunter2"), "{message}");
+    assert!(message.contains("--repo 'https://charts.example/a?***' ") && !message.contains("hunter2"), "{message}");
 }
