@@ -33,7 +33,7 @@ use windlass_formats::log_text::Matching;
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey, secrets};
 use windlass_protocol::ask::{
     AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX, CREDIT_PARTS,
-    FIRST_RESPONSE_SECONDS, RequestedApplication, TreeRecord,
+    FIRST_RESPONSE_SECONDS, RequestedApplication, ResourceSelection, TreeRecord,
 };
 use windlass_protocol::codec::Layout;
 use windlass_transport::{
@@ -57,6 +57,8 @@ const REQUEST_DEADLINE: Duration = Duration::from_secs(10);
 const PREPARE_DEADLINE: Duration = Duration::from_secs(FIRST_RESPONSE_SECONDS);
 /// The time allowed for sending a complete response, other than a followed log.
 const RESPONSE_DEADLINE: Duration = Duration::from_secs(300);
+/// The time allowed for sending an Application's resources. The largest one needs most of it on a link of 1 Mbit/s.
+const RESOURCES_DEADLINE: Duration = Duration::from_secs(3_600);
 
 /// The handler for the hub's requests. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -161,7 +163,11 @@ impl RequestHandler {
             return Err(AskError::new(AskFailure::Limit, message));
         }
         let follows = request.follows();
-        let limit = if follows { Duration::from_secs(request.follow_seconds()) } else { RESPONSE_DEADLINE };
+        let limit = match request {
+            AskRequest::Resources { .. } => RESOURCES_DEADLINE,
+            _ if follows => Duration::from_secs(request.follow_seconds()),
+            _ => RESPONSE_DEADLINE,
+        };
         let preparing = Box::pin(self.prepare_within(request, scope));
         let ready = timeout(PREPARE_DEADLINE, preparing).await.map_err(|_| {
             let message =
@@ -199,7 +205,13 @@ impl RequestHandler {
         let of = request.of().filter(|_| !matches!(request, AskRequest::TerminalInput { .. }));
         let Some(of) = of else { return self.prepare(request, ManagedObjects::new()).await };
         let handler = self.within(of, scope).await?;
-        let view = handler.permitted_part(handler.view(of).await?);
+        let selection = match &request {
+            AskRequest::Resources { selection, .. } => selection.clone(),
+            AskRequest::Live { keys, .. } if !keys.is_empty() => ResourceSelection::of_keys(keys.iter().cloned()),
+            AskRequest::Predict { object, .. } => ResourceSelection::of_keys([object.clone()]),
+            _ => ResourceSelection::default(),
+        };
+        let view = handler.view(of, selection).await?;
         handler.prepare(request, view).await
     }
 
@@ -219,10 +231,11 @@ impl RequestHandler {
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
             AskRequest::Events { object, uid, .. } => lines(&self.events(&view, object, &uid).await?),
-            AskRequest::Live { of, keys } => Ok(PreparedResponse::Live(self.live(of.application, view, &keys).await?)),
-            AskRequest::Predict { of, object, manifest } => {
-                lines(&self.predict(of.application, view, &object, &manifest).await?)
+            AskRequest::Live { of, keys } => Ok(PreparedResponse::Live(self.live(&of, view, &keys).await?)),
+            AskRequest::Resources { of, selection } => {
+                self.resources(&of, view, &selection).await.map(PreparedResponse::Live)
             }
+            AskRequest::Predict { of, object, manifest } => lines(&self.predict(&of, view, &object, &manifest).await?),
             AskRequest::Actions { object, .. } => lines(&self.offers(&view, &object).await?),
             AskRequest::Act { of, object, action, parameters, subject } => {
                 tracing::info!(application = %of.application, %object, action, subject, "running a resource action that a user requested");
@@ -252,9 +265,12 @@ impl RequestHandler {
         }
     }
 
-    /// Returns the objects that an assignment manages. Fails if the agent does not have the assignment.
-    async fn view(&self, of: &RequestedApplication) -> Result<ManagedObjects, AskError> {
-        self.query_executor(of, |application, uid, reply| Command::Managed { application, uid, reply }).await
+    /// Returns the selected objects that an assignment manages, as far as the project permits. Fails if the agent does not
+    /// have the assignment.
+    async fn view(&self, of: &RequestedApplication, selection: ResourceSelection) -> Result<ManagedObjects, AskError> {
+        let selection = Box::new(selection);
+        let command = |application, uid, reply| Command::Managed { application, uid, selection, reply };
+        Ok(self.permitted_part(self.query_executor(of, command).await?))
     }
 
     /// Sends a command about an assignment to the executor, and returns the reply.

@@ -497,10 +497,10 @@ impl Executor {
                 self.clear_last_statuses();
                 self.shared.reports.notify_one();
             }
-            Command::Managed { application, uid, reply } => {
+            Command::Managed { application, uid, selection, reply } => {
                 let slot = self.slots.get(&(application, uid));
                 // Sending fails only if the request was cancelled.
-                let _ = reply.send(slot.map(|slot| slot.reconciler.managed()));
+                let _ = reply.send(slot.map(|slot| slot.reconciler.managed_where(&|key| selection.matches(key))));
             }
             Command::Access { application, uid, reply } => {
                 let rules = self.rules.of(&application, &uid);

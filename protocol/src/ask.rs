@@ -16,10 +16,13 @@
 //! a response whose reader is slow before it fills the QUIC connection window, so status reports are never delayed.
 //! Closing either half of the stream cancels the request.
 
+mod selection;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey, permitted::Permitted, status::Health};
 
+pub use self::selection::{ResourceSelection, ResourceView};
 use crate::{
     codec::as_bytes,
     terminal::{TERMINAL_SECONDS, TerminalId, TerminalInput, TerminalRequest},
@@ -36,7 +39,7 @@ pub const PART_BYTES: usize = 64 * 1024;
 /// The number of parts that an agent may send ahead of the reader. 16 requests × 4 parts × 64 KiB use half of the QUIC
 /// connection window.
 pub const CREDIT_PARTS: u32 = 4;
-/// The maximum size in bytes of a response, except for logs and terminals.
+/// The maximum size in bytes of a response, except for logs, terminals and [`AskRequest::Resources`].
 pub const AGENT_RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum size in bytes of a log that is not followed. Hubs stream it, and it fits several log files of a kubelet.
 pub const LOG_RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -97,6 +100,9 @@ pub enum AskRequest {
     Predict { of: RequestedApplication, object: ResourceKey, manifest: String },
     /// Like [`Self::MirroredSecrets`], for the existing Secrets with these names, with the keys that [`is_mirrored_key`] accepts.
     NamedSecrets { namespace: String, names: Vec<String> },
+    /// Requests the desired and live state of the selected resources. The response consists of [`LiveObject`]s in the order
+    /// of their keys. Only the Application's size limits it, so a hub must stream it.
+    Resources { of: RequestedApplication, selection: ResourceSelection },
 }
 
 /// Returns whether the mirror may copy a key of the Secret `name`. It never copies Argo CD's signing keys, passwords and
@@ -331,6 +337,7 @@ impl AskRequest {
             Self::Logs { of, .. }
             | Self::Events { of, .. }
             | Self::Live { of, .. }
+            | Self::Resources { of, .. }
             | Self::Actions { of, .. }
             | Self::Act { of, .. }
             | Self::Tree { of }
@@ -371,7 +378,7 @@ impl AskRequest {
         match self {
             Self::Logs { .. } => "logs",
             Self::Events { .. } => "events",
-            Self::Live { .. } => "live",
+            Self::Live { .. } | Self::Resources { .. } => "live",
             Self::Actions { .. } => "actions",
             Self::Act { .. } => "act",
             Self::Tree { .. } => "tree",

@@ -346,6 +346,14 @@ fn terminals(lines: &mut Lines) {
     lines.add("ask.input", &AskRequest::TerminalInput { of, id, inputs });
 }
 
+fn selections(lines: &mut Lines) {
+    use windlass_protocol::ask::{ResourceSelection, ResourceView};
+
+    let of = RequestedApplication { application: application(), uid: text("u1") };
+    let selection = ResourceSelection { view: ResourceView::Summary, ..ResourceSelection::of_keys([key()]) };
+    lines.add("ask.resources", &AskRequest::Resources { of, selection });
+}
+
 fn histories(lines: &mut Lines) {
     use windlass_protocol::history::{HistoryMark, RunningReport};
 
@@ -370,6 +378,7 @@ fn no_message_has_changed_its_bytes() {
     downloads(&mut lines);
     terminals(&mut lines);
     histories(&mut lines);
+    selections(&mut lines);
     let golden: Vec<&str> = include_str!("golden/messages.txt").lines().collect();
     for (number, line) in lines.0.iter().enumerate() {
         assert_eq!(Some(&line.as_str()), golden.get(number), "line {}:\n{line}", number + 1);

@@ -3,6 +3,7 @@
 //! Covers simulated and real clusters, clients that stop reading, and agents that exit during a request.
 
 mod group;
+mod large;
 mod operators;
 mod projects;
 mod real;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_engine::{Packed, normalize::stable, sync::ManagedObject, takeover::takeover};
 use windlass_formats::json;
 use windlass_interpreter::Scripts;
 use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, secrets};
-use windlass_protocol::ask::{AskError, AskFailure};
+use windlass_protocol::ask::{AskError, AskFailure, RequestedApplication, ResourceSelection, ResourceView};
 
-use super::{ManagedObjects, RequestHandler, line, writer::ResponseWriter};
+use super::{ManagedObjects, RequestHandler, line, owned::Inventory, writer::ResponseWriter};
 use crate::{
     cluster::{ClusterError, ClusterPort, Freshness, Target, Write, WriteOptions},
     executor::{
@@ -29,14 +29,40 @@ pub(super) struct Live {
     objects: Vec<ManagedObject>,
     /// Objects that managed objects own, such as Pods. They have no desired state.
     owned: Vec<LiveObject>,
+    /// The view of a response that the hub streams, or `None` if the hub buffers the response.
+    streamed: Option<ResourceView>,
 }
 
 impl RequestHandler {
-    /// Returns the objects with the given keys, or all managed objects if `keys` is empty.
+    /// Returns the selected objects, which are those of `view`. If there is none, the selection may name an owned object.
+    pub(super) async fn resources(
+        &self,
+        of: &RequestedApplication,
+        mut view: ManagedObjects,
+        selection: &ResourceSelection,
+    ) -> Result<Live, AskError> {
+        // An empty group then means the core group, not every group.
+        if let Some(key) = selection.exact().filter(|key| view.contains_key(*key)) {
+            view.retain(|other, _| other == key);
+        }
+        let unmanaged = selection.named().filter(|_| view.is_empty());
+        let is_absent = |error: &AskError| {
+            unmanaged.is_some()
+                && selection.exact().is_none()
+                && matches!(error.reason, AskFailure::NotFound | AskFailure::Forbidden | AskFailure::Invalid)
+        };
+        let found = match self.live(of, view, unmanaged.map(std::slice::from_ref).unwrap_or_default()).await {
+            Err(error) if is_absent(&error) => self.live(of, ManagedObjects::new(), &[]).await?,
+            found => found?,
+        };
+        Ok(Live { streamed: Some(selection.view), ..found })
+    }
+
+    /// Returns the objects of `view`, and the owned objects for those of `keys` that it lacks.
     pub(super) async fn live(
         &self,
-        application: NamespacedName,
-        mut view: ManagedObjects,
+        of: &RequestedApplication,
+        view: ManagedObjects,
         keys: &[ResourceKey],
     ) -> Result<Live, AskError> {
         let mut owned = Vec::new();
@@ -46,14 +72,14 @@ impl RequestHandler {
                 let message = format!("{key} is not shown, because the Application does not manage this Secret itself");
                 return Err(AskError::new(AskFailure::NotFound, message));
             }
-            let live = Some(self.owned(&view, key).await?);
+            let live = Some(self.owned_in(Inventory::Executor(of), key).await?);
             let mut object = LiveObject { key: key.clone(), live, ..LiveObject::default() };
             secrets::mask_states(&mut object, false, &[]);
             owned.push(object);
         }
-        view.retain(|key, _| keys.is_empty() || keys.contains(key));
         let objects: Vec<ManagedObject> = self.readable_part(view).await?.into_values().collect();
-        Ok(Live { port: Arc::clone(&self.port), application, scripts: self.shared.scripts(), objects, owned })
+        let (port, application) = (Arc::clone(&self.port), of.application.clone());
+        Ok(Live { port, application, scripts: self.shared.scripts(), objects, owned, streamed: None })
     }
 
     /// Returns the live state of a managed resource, and its predicted state after a sync of a manifest that a user has sent.
@@ -62,14 +88,14 @@ impl RequestHandler {
     /// API server rejects the manifest.
     pub(super) async fn predict(
         &self,
-        application: NamespacedName,
+        of: &RequestedApplication,
         view: ManagedObjects,
         key: &ResourceKey,
         manifest: &str,
     ) -> Result<Vec<LiveObject>, AskError> {
         let target = serde_json::from_str::<Value>(manifest).ok().filter(|target| ResourceKey::of(target) == *key);
         let target = target.ok_or_else(|| AskError::new(AskFailure::Invalid, format!("the manifest is not {key}")))?;
-        let found = self.live(application, view, std::slice::from_ref(key)).await?;
+        let found = self.live(of, view, std::slice::from_ref(key)).await?;
         let Some(mut managed) = found.objects.first().filter(|managed| managed.ours).cloned() else {
             return Ok(Vec::new());
         };
@@ -99,8 +125,19 @@ impl RequestHandler {
 
 impl Live {
     pub(super) async fn write(self, writer: &mut ResponseWriter<'_>) -> Result<(), AskError> {
-        let mut predictions = 0;
+        if self.streamed.is_some() {
+            // One object at a time is in memory, and flow control delays the next.
+            writer.set_size_limit(usize::MAX);
+        }
+        let (view, mut predictions) = (self.streamed.unwrap_or_default(), 0);
         for managed in &self.objects {
+            if !view.includes(managed.modified, managed.target.is_some() && managed.live.is_some()) {
+                continue;
+            }
+            if view == ResourceView::Summary {
+                writer.line(line(&summary(managed))?).await?;
+                continue;
+            }
             let predict = managed.modified && managed.withheld.is_empty();
             predictions += usize::from(predict);
             let object = self.object(managed, predict.then_some(predictions <= PREDICTIONS_MAX)).await?;
@@ -201,5 +238,18 @@ impl Live {
             .write(&place, Write::Create(&manifest), WriteOptions { dry_run: true, ..WriteOptions::default() })
             .await
             .ok()
+    }
+}
+
+/// Returns an object as [`ResourceView::Summary`] shows it, without parsing its states.
+fn summary(managed: &ManagedObject) -> LiveObject {
+    LiveObject {
+        key: managed.key.clone(),
+        target: managed.target.as_ref().map(|_| json!({})),
+        live: managed.live.as_ref().map(|_| json!({})),
+        hook: managed.hook,
+        modified: managed.modified,
+        withheld: managed.withheld.clone(),
+        ..LiveObject::default()
     }
 }

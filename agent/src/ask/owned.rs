@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::manifest::{ResourceKey, Scope};
-use windlass_protocol::ask::{AskError, AskFailure};
+use windlass_protocol::ask::{AskError, AskFailure, RequestedApplication, ResourceSelection};
 
 use super::{ManagedObjects, RequestHandler, failure};
 use crate::cluster::{Dependent, Target};
@@ -13,12 +13,26 @@ use crate::cluster::{Dependent, Target};
 /// The maximum number of owners that are read for one object. Going from a Pod to an operator's resource usually takes three.
 const OWNERS_MAX: usize = 32;
 
+/// The source of the objects that an Application manages.
+#[derive(Clone, Copy)]
+pub(super) enum Inventory<'a> {
+    /// A view with all of them.
+    Complete(&'a ManagedObjects),
+    /// The executor, which is queried for each object.
+    Executor(&'a RequestedApplication),
+}
+
 impl RequestHandler {
     /// Returns the live object if the Application manages it or one of its owners. Otherwise fails with `NotFound`, or with the
     /// reason why an owner cannot be read.
     pub(super) async fn owned(&self, view: &ManagedObjects, key: &ResourceKey) -> Result<Value, AskError> {
+        self.owned_in(Inventory::Complete(view), key).await
+    }
+
+    /// Like [`Self::owned`], with any source of the managed objects.
+    pub(super) async fn owned_in(&self, inventory: Inventory<'_>, key: &ResourceKey) -> Result<Value, AskError> {
         let live = self.fetch(key).await?.ok_or_else(|| not_ours(key))?;
-        if is_managed(view, &live) {
+        if self.is_in(inventory, &live).await? {
             return Ok(live);
         }
         let (mut pending, mut seen, mut first_error) = (owners(&live), BTreeSet::new(), None);
@@ -27,13 +41,26 @@ impl RequestHandler {
                 continue;
             }
             match self.fetch(&owner).await.map(|found| found.filter(|found| uid(found) == owner_uid)) {
-                Ok(Some(found)) if is_managed(view, &found) => return Ok(live),
-                Ok(Some(found)) => pending.extend(owners(&found)),
+                Ok(Some(found)) => {
+                    if self.is_in(inventory, &found).await? {
+                        return Ok(live);
+                    }
+                    pending.extend(owners(&found));
+                }
                 Ok(None) => {}
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
         Err(first_error.unwrap_or_else(|| not_ours(key)))
+    }
+
+    async fn is_in(&self, inventory: Inventory<'_>, object: &Value) -> Result<bool, AskError> {
+        Ok(match inventory {
+            Inventory::Complete(view) => is_managed(view, object),
+            Inventory::Executor(of) => {
+                is_managed(&self.view(of, ResourceSelection::of_keys([ResourceKey::of(object)])).await?, object)
+            }
+        })
     }
 
     /// Reads the live object with this key, or returns `None` if it does not exist.

@@ -7,7 +7,7 @@ use windlass_engine::sync::ManagedObject;
 use windlass_formats::time::Millis;
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey, permitted::Permitted};
 use windlass_protocol::{
-    ask::TreeNode,
+    ask::{ResourceSelection, TreeNode},
     rules::{ClusterRules, SyncIdentity},
     session::{DesiredChange, DownloadingApplication},
 };
@@ -36,8 +36,13 @@ pub(crate) enum Command {
     Access { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<AssignmentAccess>> },
     /// Compare an Application with the live state again. A hard refresh also repeats API discovery.
     Refresh { application: NamespacedName, hard: bool },
-    /// Return the objects that an assignment manages, with their desired and live state.
-    Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<ManagedObjects>> },
+    /// Return the selected objects that an assignment manages, with their desired and live state.
+    Managed {
+        application: NamespacedName,
+        uid: String,
+        selection: Box<ResourceSelection>,
+        reply: oneshot::Sender<Option<ManagedObjects>>,
+    },
     /// Return the orphaned resources in an assignment's destination namespace.
     Orphans { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<Vec<TreeNode>>> },
     /// Confirm the releases that wait for a new connection to a hub. The successful attempt began at `opened_at`.

@@ -5,6 +5,7 @@
 mod connect;
 mod error;
 mod failover;
+mod items;
 mod members;
 mod session;
 mod version_skew;
@@ -17,7 +18,7 @@ use std::{
 
 use anyhow::Result;
 use futures::Stream;
-use http::{Method, Request, header};
+use http::{HeaderMap, Method, Request, Response, header};
 use http_body_util::{BodyExt as _, Limited};
 use kube::{
     api::{WatchEvent, WatchParams},
@@ -96,7 +97,7 @@ impl Client {
     }
 
     /// Prints the `Warning` headers of a response to stderr.
-    fn print_warnings(&self, headers: &http::HeaderMap) {
+    fn print_warnings(&self, headers: &HeaderMap) {
         let all = headers.get_all(header::WARNING).into_iter().map(|it| it.to_str().unwrap_or_default());
         self.print_new_warnings(all);
     }
@@ -202,16 +203,22 @@ impl Client {
     /// Sends a GET request and returns the response body as a stream.
     pub(crate) async fn stream(&self, path: &str) -> Result<Body, ApiError> {
         let request = Request::builder().method(Method::GET).uri(path).header(MEMBERS_HEADER, "1").body(Body::empty());
-        self.send_for_stream(path, request).await
+        self.send_for_stream(path, request).await.map(Response::into_body)
     }
 
     /// Sends a POST request with a JSON body and returns the response body as a stream.
     pub(crate) async fn create_stream(&self, path: &str, object: &Value) -> Result<Body, ApiError> {
         let request = Request::builder().method(Method::POST).uri(path).header(header::CONTENT_TYPE, JSON);
-        self.send_for_stream(path, request.body(Body::from(object.to_string().into_bytes()))).await
+        self.send_for_stream(path, request.body(Body::from(object.to_string().into_bytes())))
+            .await
+            .map(Response::into_body)
     }
 
-    async fn send_for_stream(&self, path: &str, request: http::Result<Request<Body>>) -> Result<Body, ApiError> {
+    async fn send_for_stream(
+        &self,
+        path: &str,
+        request: http::Result<Request<Body>>,
+    ) -> Result<Response<Body>, ApiError> {
         let request =
             request.map_err(|error| ApiError::Request { path: path.to_owned(), reason: error.to_string() })?;
         let HubConnection { inner, server } = self.link();
@@ -221,7 +228,7 @@ impl Client {
         let status = response.status();
         if status.is_success() {
             self.print_warnings(response.headers());
-            return Ok(response.into_body());
+            return Ok(response);
         }
         let body = self.with_timeout(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await?;
         let bytes = body.map(|body| body.to_bytes()).unwrap_or_default();
@@ -359,14 +366,10 @@ impl Client {
         }
     }
 
-    async fn exchange(&self, request: Request<Body>) -> Result<Value, ApiError> {
-        let path = request.uri().path().to_owned();
-        let HubConnection { inner, server } = self.link();
-        let response = inner.send(request).await.map_err(|error| ApiError::connect(&server, &error))?;
-        self.members.observe(response.headers());
-        let status = response.status();
-        match response.headers().get(STALE_READ_HEADER) {
-            Some(_) if self.is_strict => return Err(ApiError::Outdated { server }),
+    /// Warns about a response that may be outdated. A strict client fails instead.
+    fn check_freshness(&self, headers: &HeaderMap, server: &str) -> Result<(), ApiError> {
+        match headers.get(STALE_READ_HEADER) {
+            Some(_) if self.is_strict => return Err(ApiError::Outdated { server: server.to_owned() }),
             Some(read) if read == "stale" => {
                 print_warning(&format!(
                     "the hub at {server} cannot reach a majority of the hubs, so this output may be outdated"
@@ -374,6 +377,16 @@ impl Client {
             }
             _ => {}
         }
+        Ok(())
+    }
+
+    async fn exchange(&self, request: Request<Body>) -> Result<Value, ApiError> {
+        let path = request.uri().path().to_owned();
+        let HubConnection { inner, server } = self.link();
+        let response = inner.send(request).await.map_err(|error| ApiError::connect(&server, &error))?;
+        self.members.observe(response.headers());
+        let status = response.status();
+        self.check_freshness(response.headers(), &server)?;
         self.print_warnings(response.headers());
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let bytes = body.map_err(|error| ApiError::Body { server: server.clone(), reason: error.to_string() })?;

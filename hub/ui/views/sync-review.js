@@ -61,7 +61,7 @@ export class SyncReview {
   }
 
   async load() {
-    const all = await api.subresource("GET", "applications", this.app, "managedresources").then(
+    const all = await api.subresource("GET", "applications", this.app, "managedresources", { query: { view: "summary" } }).then(
       ({ items }) => {
         this.problem = "";
         const existing = asArray(items).filter(

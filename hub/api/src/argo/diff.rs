@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Body;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use futures::TryStreamExt as _;
 use http::Method;
 use serde_json::{Value, json};
 use windlass_decide::{access::Need, agents::rules::access::masked_annotations};
@@ -16,7 +17,7 @@ use windlass_model::{
     resource::Kind,
     secrets,
 };
-use windlass_protocol::message::tracking_name;
+use windlass_protocol::{ask::ResourceSelection, message::tracking_name};
 
 use super::{
     ArgoResult, applications,
@@ -80,8 +81,6 @@ fn parse_upload(bytes: &[u8]) -> Result<(Value, Vec<u8>), ArgoError> {
 
 /// Compares each manifest in the request with its live resource. The live states in the request are not used.
 pub(super) async fn server_side(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
-    let path = format!("{}/managedresources", object(Kind::Application, gate.namespace(), name));
-    let managed = request::items(&mut gate.get(&path).await?);
     let list = |field: &str| input.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let (resources, targets) = (list("liveResources"), list("targetManifests"));
     if resources.len() != targets.len() {
@@ -91,10 +90,13 @@ pub(super) async fn server_side(gate: &ArgoRequest<'_>, name: &str, input: &Valu
     if keys.iter().collect::<BTreeSet<_>>().len() < keys.len() {
         return Err(ArgoError::invalid("liveResources lists a resource more than once"));
     }
-    let managed: BTreeMap<ResourceKey, &Value> = managed.iter().map(|known| (key_of(known), known)).collect();
     let (application, mut items) = (NamespacedName::new(gate.namespace(), name), Vec::new());
+    // Argo CD's CLI sends a large Application in many batches.
+    let (caller, selection) = (gate.internal(Method::GET).await?, ResourceSelection::of_keys(keys.iter().cloned()));
+    let managed = Box::pin(gate.api.managed_resources(&caller, &application, selection)).await?;
+    let managed: BTreeMap<ResourceKey, Value> = managed.map_ok(|known| (key_of(&known), known)).try_collect().await?;
     for (key, target) in keys.iter().zip(targets) {
-        let known = managed.get(key).copied().unwrap_or(&Value::Null);
+        let known = managed.get(key).unwrap_or(&Value::Null);
         let target = parse_target(key, target.as_str().unwrap_or_default())?;
         let (predicted, live, modified) = Box::pin(compare(gate, &application, key, known, target)).await?;
         items.push(json!({

@@ -117,7 +117,7 @@ pub(super) async fn resource_tree(gate: &ArgoRequest<'_>, name: &str) -> Result<
 
 async fn managed_resources(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     let query = forward(gate, &["group", "kind", "namespace", "name"], &[]);
-    part(gate, name, "managedresources", &query).await.map(|resources| request::json(&resources))
+    gate.send(Method::GET, &format!("{}{query}", managed(gate, name)), "application/json", String::new()).await
 }
 
 async fn manifests(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {

@@ -41,6 +41,7 @@ use crate::{
     subresources::{
         forecasts::{self, Confirmed, REHEARSALS_MAX},
         live::terminal,
+        plan::UPLOADS_MAX,
     },
 };
 
@@ -63,6 +64,7 @@ pub struct ApiServer {
     /// Lets one write at a time through for each project that grows within a quota.
     pub(crate) quota_checks: windlass_formats::fair::FairPool,
     pub(crate) rehearsals: windlass_formats::fair::FairPool,
+    pub(crate) plan_uploads: windlass_formats::fair::FairPool,
     pub(crate) key_groups: key_groups::GroupEvidence,
     pub(crate) webhooks: ConcurrencyLimit,
     pub(crate) downloads: ConcurrencyLimit,
@@ -120,6 +122,7 @@ impl ApiServer {
             connection_states: argo::connection_states::ConnectionStates::default(),
             quota_checks: windlass_formats::fair::FairPool::limited(usize::MAX, 1),
             rehearsals: windlass_formats::fair::FairPool::limited(REHEARSALS_MAX.0, REHEARSALS_MAX.1),
+            plan_uploads: windlass_formats::fair::FairPool::limited(UPLOADS_MAX.0, UPLOADS_MAX.1),
             key_groups: key_groups::GroupEvidence::default(),
             // One client network cannot take the last slot.
             webhooks: ConcurrencyLimit::new(limits.webhooks.saturating_add(1), limits.webhooks),

@@ -8,8 +8,10 @@ mod access;
 mod deletion;
 mod edit;
 mod hub_objects;
+mod managed;
 pub(crate) mod prediction;
 mod records;
+mod resource_list;
 pub(crate) mod terminal;
 
 use axum::body::Body;
@@ -24,8 +26,7 @@ use windlass_formats::{
 };
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
-    ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, repository_url::has_masked_password,
-    resource::Kind, secrets,
+    ids::NamespacedName, manifest::ResourceKey, repository_url::has_masked_password, resource::Kind, secrets,
 };
 use windlass_protocol::ask::{ActionOffer, AskError, AskFailure, AskRequest, LogLine, LogQuery, ObjectChange};
 
@@ -92,14 +93,7 @@ impl ApiServer {
                 self.change_object(api_request, namespace, name, object, change).await?;
                 Ok(response::json(StatusCode::OK, &json!({})))
             }
-            LiveSubresource::ManagedResources => {
-                let only = ResourceKey {
-                    name: query.get("name").unwrap_or_default().to_owned(),
-                    ..object_of(query, "namespace")
-                };
-                let items = self.managed_resources(api_request, namespace, name, &only).await?;
-                Ok(response::json(StatusCode::OK, &json!({"items": items})))
-            }
+            LiveSubresource::ManagedResources => self.list_resources(api_request, namespace, name).await,
             LiveSubresource::Actions if api_request.method == Method::POST => {
                 let bytes = self.read_body(body).await?;
                 let input = body::optional_object(&api_request.headers, &bytes)?;
@@ -232,52 +226,6 @@ impl ApiServer {
             Ok(events.chain(unstored_events(&state, &recent, Some(&key), now)).filter(about).take(LINES_MAX).collect())
         })
         .await
-    }
-
-    /// Returns the desired and live state of an Application's resources, as Argo CD's `ResourceDiff`. `only` filters
-    /// them, and its empty fields match everything.
-    pub(crate) async fn managed_resources(
-        &self,
-        api_request: &ApiRequest,
-        namespace: &str,
-        name: &str,
-        only: &ResourceKey,
-    ) -> Result<Vec<Value>, ApiError> {
-        self.wait_for_comparison(&NamespacedName::new(namespace, name)).await;
-        let exact = [&only.kind, &only.namespace, &only.name].iter().all(|field| !field.is_empty());
-        let mut objects = self.hub_resources(&NamespacedName::new(namespace, name)).await?;
-        let (state, _) = self.read_state(None).await?;
-        let has_all = if exact {
-            objects.iter().any(|object| object.key == *only)
-        } else {
-            !objects.is_empty() && state.on_agent(&NamespacedName::new(namespace, name)).is_none()
-        };
-        if !has_all {
-            let keys = if exact { vec![only.clone()] } else { Vec::new() };
-            let response =
-                self.request_from_agent(api_request, namespace, name, only, |of| AskRequest::Live { of, keys }).await?;
-            objects.extend(response.live_objects().await?);
-            // Of an object on the hub and in the cluster, a copy that differs is shown.
-            objects.sort_by(|a, b| (&a.key, b.modified).cmp(&(&b.key, a.modified)));
-            objects.dedup_by(|a, b| a.key == b.key);
-        }
-        // Without a namespace, the request may also name a cluster-scoped object that a managed resource owns.
-        let is_named = |object: &LiveObject| object.key.kind == only.kind && object.key.name == only.name;
-        if !exact && !only.kind.is_empty() && !only.name.is_empty() && !objects.iter().any(is_named) {
-            let request = |of| AskRequest::Live { of, keys: vec![only.clone()] };
-            if let Ok(response) = self.request_from_agent(api_request, namespace, name, only, request).await {
-                objects.extend(response.live_objects().await.unwrap_or_default());
-            }
-        }
-        let fits = |pattern: &str, field: &str| pattern.is_empty() || pattern == field;
-        let chosen = objects.into_iter().filter(|object| {
-            let key = &object.key;
-            fits(&only.group, &key.group)
-                && fits(&only.kind, &key.kind)
-                && fits(&only.namespace, &key.namespace)
-                && fits(&only.name, &key.name)
-        });
-        Ok(chosen.map(resource_diff).collect())
     }
 
     /// Returns the actions that are available for a resource, each as `{name, disabled, params}`.
@@ -554,22 +502,6 @@ fn log_entry(line: &LogLine) -> Value {
     })
 }
 
-/// Converts a resource into Argo CD's `ResourceDiff`, in which each state is a JSON-encoded string.
-fn resource_diff(object: LiveObject) -> Value {
-    let text = |state: &Option<Value>| state.as_ref().map_or_else(|| "null".to_owned(), Value::to_string);
-    let version = object.live.as_ref().map(|live| json::text(live, &["metadata", "resourceVersion"]));
-    let mut diff = json!({
-        "group": object.key.group, "kind": object.key.kind, "namespace": object.key.namespace, "name": object.key.name,
-        "targetState": text(&object.target), "liveState": text(&object.live),
-        "normalizedLiveState": text(&object.normalized), "predictedLiveState": text(&object.predicted),
-        "resourceVersion": version.unwrap_or_default(), "hook": object.hook, "modified": object.modified,
-    });
-    if !object.withheld.is_empty() {
-        response::put(&mut diff, "withheld", json!(object.withheld));
-    }
-    diff
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -581,16 +513,6 @@ mod tests {
         assert_eq!(read(&json!({"parameters": {"replicas": 3}})), expected);
         assert_eq!(read(&json!({"resourceActionParameters": [{"name": "replicas", "value": "3"}]})), expected);
         assert!(read(&json!({"parameters": "x"})).is_err());
-    }
-
-    #[test]
-    fn resource_states_are_json_strings() {
-        let key = ResourceKey { kind: "ConfigMap".to_owned(), name: "a".to_owned(), ..ResourceKey::default() };
-        let live = Some(json!({"metadata": {"resourceVersion": "7"}}));
-        let diff = resource_diff(LiveObject { key, live, modified: true, ..LiveObject::default() });
-        assert_eq!(diff["targetState"], "null");
-        assert_eq!(diff["liveState"], r#"{"metadata":{"resourceVersion":"7"}}"#);
-        assert_eq!((&diff["resourceVersion"], &diff["modified"]), (&json!("7"), &json!(true)));
     }
 
     #[test]

@@ -31,6 +31,7 @@ use windlass_model::{
     resource::{KINDS, Kind},
     status::{ResourceStatus, SyncStatus},
 };
+use windlass_protocol::ask::ResourceSelection;
 use windlass_protocol::message::Detail;
 
 use crate::{
@@ -203,7 +204,7 @@ impl ApiServer {
             if state.hold(&owner).is_some() && !state.has_fresh_target(&owner.name) {
                 return None;
             }
-            let objects = self.hub_resources(&owner.name).await.ok()?;
+            let objects = self.hub_resources(&owner.name, &ResourceSelection::default()).await.ok()?;
             Some(objects.into_iter().filter_map(|object| hub_change(state, &owner.name, object)).collect())
         };
         let changes = before(until, comparing).await.and_then(|changes| changes.ok_or(Obstacle::SourceUnread));

@@ -31,9 +31,12 @@ pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
     let orphaned: Vec<Value> = orphaned.iter().map(describe).collect();
     let mut nodes = Vec::new();
     add_resource_nodes(view, application, None, 0, &mut nodes);
+    // Of equal keys, the first node is kept.
+    let positions: BTreeMap<ResourceKey, usize> =
+        nodes.iter().enumerate().rev().map(|(position, node)| (key_of(node), position)).collect();
     for seen in owned {
-        let own = nodes.iter_mut().find(|node| seen.owner.is_none() && is_of(node, &seen.key));
-        if let Some(node) = own {
+        let own = positions.get(&seen.key).filter(|_| seen.owner.is_none());
+        if let Some(node) = own.and_then(|position| nodes.get_mut(*position)) {
             add_live_fields(node, &seen);
         } else if nodes.len() < NODES_MAX {
             // A node without an owner is a hook, or a resource that is not in the latest status report.
@@ -111,12 +114,9 @@ fn add_resource_nodes(view: &View, application: &Value, parent: Option<&str>, de
     }
 }
 
-fn is_of(node: &Value, key: &ResourceKey) -> bool {
-    let text = |field: &str| fields::text(node, &[field]);
-    text("name") == key.name
-        && text("kind") == key.kind
-        && text("group") == key.group
-        && text("namespace") == key.namespace
+fn key_of(node: &Value) -> ResourceKey {
+    let text = |field: &str| fields::text(node, &[field]).to_owned();
+    ResourceKey { group: text("group"), kind: text("kind"), namespace: text("namespace"), name: text("name") }
 }
 
 fn of_key(key: &ResourceKey) -> Value {

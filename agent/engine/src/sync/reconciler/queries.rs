@@ -72,7 +72,13 @@ impl Reconciler {
     /// copied. Live objects that the project does not permit are omitted.
     #[must_use]
     pub fn managed(&self) -> BTreeMap<ResourceKey, ManagedObject> {
-        managed::collect(view_of!(self), &self.baselines)
+        self.managed_where(&|_| true)
+    }
+
+    /// Returns the part of [`Self::managed`] whose keys are selected. Another resource costs only the test of its key.
+    #[must_use]
+    pub fn managed_where(&self, is_selected: &dyn Fn(&ResourceKey) -> bool) -> BTreeMap<ResourceKey, ManagedObject> {
+        managed::collect(view_of!(self), &self.baselines, is_selected)
     }
 
     /// Returns whether the target or released bundle contains a resource that matches `is_such`. Returns `None` if

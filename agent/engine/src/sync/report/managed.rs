@@ -121,13 +121,20 @@ impl ManagedObject {
     }
 }
 
-/// Returns every resource that is in the target bundle or managed by the Application.
-pub(crate) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<ResourceKey, ManagedObject> {
+/// Returns every resource that is in the target bundle or managed by the Application, if its key is selected.
+pub(crate) fn collect(
+    view: View<'_>,
+    baselines: &Baselines,
+    is_selected: &dyn Fn(&ResourceKey) -> bool,
+) -> BTreeMap<ResourceKey, ManagedObject> {
     let mut all = BTreeMap::new();
     let options = SyncOptions::new(&view.inputs.assignment.policy.sync_options);
     let target = view.inputs.assignment.target.as_ref();
     let comparison = target.and_then(|target| view.bundles.comparison(target.digest));
     for (key, item) in comparison.into_iter().flat_map(|comparison| &comparison.placed.items) {
+        if !is_selected(key) {
+            continue;
+        }
         let verdict = comparison.and_then(|comparison| comparison.verdict(key));
         let remark = comparison.and_then(|comparison| comparison.remarks().get(key));
         let modified = remark.is_some_and(Remark::is_out_of_sync)
@@ -140,21 +147,21 @@ pub(crate) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<Resourc
         all.insert(ResourceKey::clone(key), ManagedObject { reclaims, displaced, ..managed });
     }
     for (item, phases) in comparison.into_iter().flat_map(|comparison| &comparison.placed.hooks) {
-        if !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync()) {
+        if !item.key.name.is_empty() && is_selected(&item.key) && phases.iter().any(|phase| phase.is_of_sync()) {
             let target = DesiredManifest { manifest: item.manifest.clone(), tracking: None };
             let one = managed_one(view, &item.key, item.version.to_string(), Some(target), false, true);
             all.entry(ResourceKey::clone(&item.key)).or_insert(one);
         }
     }
-    if comparison.is_some_and(|comparison| namespace::differs(view, comparison)) {
-        let key = namespace::key(&view.inputs.assignment.namespace);
+    let key = namespace::key(&view.inputs.assignment.namespace);
+    if is_selected(&key) && comparison.is_some_and(|comparison| namespace::differs(view, comparison)) {
         let target = DesiredManifest {
             manifest: Packed::of(&NewNamespace::of(&view.inputs.assignment).object()),
             tracking: None,
         };
         all.insert(key.clone(), managed_one(view, &key, "v1".to_owned(), Some(target), true, false));
     }
-    for (key, live) in view.cache.ours() {
+    for (key, live) in view.cache.ours().filter(|(key, _)| is_selected(key)) {
         let is_ignored = view.cache.is_of_argo_cd(key) || comparison.is_some_and(|comparison| comparison.excludes(key));
         if !all.contains_key(key) && !is_ignored {
             let version = live.object.group_version().1.to_owned();

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures::stream::{self, BoxStream, StreamExt as _};
+use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -179,6 +179,13 @@ impl ApiServer {
         {
             return Err(ApiError::not_found(&ObjectKey::application(application)));
         }
+        // Parsing the status report would make one resource as expensive as its Application. Every agent that knows this
+        // request checks the true scope of a kind itself, so the report is needed only to confirm a denial.
+        if matches!(request, AskRequest::Resources { .. })
+            && let Ok(scope) = placement.access.check(&request, &[])
+        {
+            return Ok((placement, ScopedRequest { request, scope }));
+        }
         let reported = self.reported_objects(&state, application).await?;
         let scope = placement.access.check(&request, &reported);
         let scope = scope.map_err(|denied| failure(AskError::new(AskFailure::Forbidden, denied.to_string())))?;
@@ -220,14 +227,25 @@ impl AgentResponse {
     /// Returns the desired and live resources. The live state is omitted for resources that the project does not
     /// permit, and Secrets are masked.
     pub(super) async fn live_objects(self) -> Result<Vec<LiveObject>, ApiError> {
+        let show = self.object_filter();
+        Ok(self.records().await?.0.into_iter().filter_map(show).collect())
+    }
+
+    /// Like [`Self::live_objects`], for a response of any size.
+    pub(super) fn live_object_stream(self) -> BoxStream<'static, Result<LiveObject, ApiError>> {
+        let show = self.object_filter();
+        let objects = Records::of(self.parts).stream().map_err(failure);
+        objects.try_filter_map(move |object| std::future::ready(Ok(show(object)))).boxed()
+    }
+
+    fn object_filter(&self) -> impl Fn(LiveObject) -> Option<LiveObject> + Send + use<> {
         let annotations = masked_annotations(&self.replica.state());
         let tracking_name = self.placement.tracking_name.clone();
-        let (objects, permitted) = self.records::<LiveObject>().await?;
-        let shown = objects.into_iter().filter_map(|object| {
+        let permitted = self.placement.access.permitted.clone();
+        move |object| {
             let denial = permitted.check_shown(&object.key).err().map(|denied| denied.to_string());
             shown_object(object, denial, &tracking_name, &annotations)
-        });
-        Ok(shown.collect())
+        }
     }
 
     /// Returns the Events about resources that the project permits.

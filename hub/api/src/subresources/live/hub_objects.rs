@@ -17,6 +17,7 @@ use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, State, app_of_apps, applications::is_skipped};
 use windlass_interpreter::Scripts;
 use windlass_model::{ids::NamespacedName, live_object::LiveObject};
+use windlass_protocol::ask::ResourceSelection;
 
 use super::access::shown_object;
 use crate::server::{entry::ApiServer, error::ApiError};
@@ -41,10 +42,20 @@ impl ApiServer {
         }
     }
 
-    /// Returns the desired and live state of an Application's objects in the hub's own API. The live state is omitted
-    /// if the project does not permit the object, or if the Application may not adopt it.
-    pub(crate) async fn hub_resources(&self, application: &NamespacedName) -> Result<Vec<LiveObject>, ApiError> {
-        let compared = self.context.backend.hub_objects(application).await?;
+    /// Returns whether an Application has objects in the hub's own API.
+    pub(super) async fn has_hub_resources(&self, application: &NamespacedName) -> Result<bool, ApiError> {
+        Ok(!self.context.backend.hub_objects(application).await?.is_empty())
+    }
+
+    /// Returns the desired and live state of an Application's selected objects in the hub's own API. The live state is
+    /// omitted if the project does not permit the object, or if the Application may not adopt it.
+    pub(crate) async fn hub_resources(
+        &self,
+        application: &NamespacedName,
+        selection: &ResourceSelection,
+    ) -> Result<Vec<LiveObject>, ApiError> {
+        let mut compared = self.context.backend.hub_objects(application).await?;
+        compared.retain(|(_, managed)| selection.matches(&managed.key));
         let state = self.context.replica.state();
         let found = state.object(&ObjectKey::application(application)).zip(state.assignment(application));
         let Some((record, assignment)) = found.filter(|_| !compared.is_empty()) else { return Ok(Vec::new()) };

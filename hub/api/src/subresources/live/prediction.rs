@@ -6,7 +6,7 @@
 use http::StatusCode;
 use serde_json::Value;
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
-use windlass_protocol::ask::AskRequest;
+use windlass_protocol::ask::{AskRequest, ResourceSelection};
 
 use crate::server::{
     entry::{ApiRequest, ApiServer},
@@ -23,7 +23,7 @@ impl ApiServer {
         key: &ResourceKey,
         manifest: &Value,
     ) -> Result<Option<(Value, Value)>, ApiError> {
-        if self.hub_resources(application).await?.iter().any(|object| object.key == *key) {
+        if !self.hub_resources(application, &ResourceSelection::of_keys([key.clone()])).await?.is_empty() {
             return Ok(None);
         }
         let request = |of| AskRequest::Predict { of, object: key.clone(), manifest: manifest.to_string() };

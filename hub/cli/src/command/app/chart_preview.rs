@@ -1,5 +1,7 @@
 //! Makes the preview of a chart with `HelmLifecycle=true` comparable with the cluster, whose agent renders other values.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::Result;
 use serde_json::Value;
 use windlass_model::{helm_release::is_carrier, manifest::ResourceKey};
@@ -28,20 +30,18 @@ pub(super) async fn complete(
 }
 
 fn merge(wanted: &mut Vec<Value>, preview: &[Value], rendered: &[Value]) {
-    let find = |list: &[Value], object: &Value| {
-        let key = |it: &Value| ResourceKey { namespace: String::new(), ..ResourceKey::of(it) };
-        list.iter().find(|it| key(it) == key(object)).cloned()
-    };
-    wanted.retain_mut(|object| match (find(preview, object), find(rendered, object)) {
+    let key = |it: &Value| ResourceKey { namespace: String::new(), ..ResourceKey::of(it) };
+    let [previews, renderings] =
+        [preview, rendered].map(|list| list.iter().rev().map(|it| (key(it), it)).collect::<BTreeMap<_, _>>());
+    wanted.retain_mut(|object| match (previews.get(&key(object)), renderings.get(&key(object))) {
         (Some(preview), Some(rendered)) => {
-            copy_unchanged(object, &preview, &rendered);
+            copy_unchanged(object, preview, rendered);
             true
         }
         (preview, _) => preview.is_none() || rendered.is_empty(),
     });
-    let own: Vec<&Value> =
-        rendered.iter().filter(|it| find(preview, it).or_else(|| find(wanted, it)).is_none()).collect();
-    wanted.extend(own.into_iter().cloned());
+    let known: BTreeSet<ResourceKey> = wanted.iter().map(key).chain(previews.into_keys()).collect();
+    wanted.extend(rendered.iter().filter(|it| !known.contains(&key(it))).cloned());
 }
 
 fn copy_unchanged(wanted: &mut Value, preview: &Value, rendered: &Value) {

@@ -25,7 +25,7 @@ use super::{
     overlay::overlay,
     source_override::{SourceOverride, at_revision},
 };
-use crate::{client::Client, failure::Failure, output::Output, view};
+use crate::{client::Client, failure::Failure, follow::Key, output::Output, view};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct Diff {
@@ -135,8 +135,6 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
     if view::health(&app) == "Unknown" && view::sync_status(&app) == "Unknown" && !silence.is_empty() {
         return Err(Failure::new(silence).into());
     }
-    let found = client.get(&format!("{address}/managedresources")).await?;
-    warn_withheld(&found, output);
     let mut wanted = options.elsewhere.manifests(client, &key, output).await?;
     let is_rejected = view::sync_status(&app) == "Unknown" && !messages(&app, &[conditions::QUARANTINED]).is_empty();
     if wanted.is_none() && (is_rejected || !messages(&app, &[conditions::RENDERING_CHANGED]).is_empty()) {
@@ -146,22 +144,43 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
         let revision = if sync.revision().is_empty() { sources::join(revisions) } else { sync.revision().to_owned() };
         wanted = Some(at_revision(client, &key, &revision).await?);
     }
-    Ok(match wanted {
-        None => view::items(&found, &["items"]).filter_map(change).collect(),
-        Some(mut wanted) => {
-            super::chart_preview::complete(client, &key, (&mut wanted, &found), output).await?;
-            changes_against(&found, wanted, output)
-        }
-    })
+    changes(client, &key, wanted, output).await
 }
 
-/// Warns about each live object that the hub withheld, because such an object looks as if it did not exist.
-pub(super) fn warn_withheld(found: &Value, output: &mut Output) {
-    for item in view::items(found, &["items"]) {
-        let ([_, kind, _, name], reason) = (key(item), json::text(item, &["withheld"]));
-        if !reason.is_empty() {
-            output.print_message(format!("Warning: the live state of {kind} {name} is not shown: {reason}"));
-        }
+/// Returns the changes that a sync would make: of the `wanted` manifests, or else of the Application's own.
+pub(super) async fn changes(
+    client: &Client,
+    key: &Key,
+    wanted: Option<Vec<Value>>,
+    output: &mut Output,
+) -> Result<Vec<Change>> {
+    let path = format!("{}/managedresources", app_path(key));
+    let Some(mut wanted) = wanted else {
+        let mut changes = Vec::new();
+        let visit = |item: Value| {
+            warn_withheld(&item, output);
+            changes.extend(change(&item));
+        };
+        client.for_each_item(&format!("{path}?view=differing"), visit).await?;
+        return Ok(changes);
+    };
+    let mut items = Vec::new();
+    let visit = |mut item: Value| {
+        warn_withheld(&item, output);
+        drop(json::remove(&mut item, &["liveState"]));
+        items.push(item);
+    };
+    client.for_each_item(&path, visit).await?;
+    let found = Value::from_iter([("items", items)]);
+    super::chart_preview::complete(client, key, (&mut wanted, &found), output).await?;
+    Ok(changes_against(&found, wanted, output))
+}
+
+/// Warns if the hub withheld an item's live object, because such an object looks as if it did not exist.
+pub(super) fn warn_withheld(item: &Value, output: &mut Output) {
+    let ([_, kind, _, name], reason) = (key(item), json::text(item, &["withheld"]));
+    if !reason.is_empty() {
+        output.print_message(format!("Warning: the live state of {kind} {name} is not shown: {reason}"));
     }
 }
 
@@ -221,10 +240,14 @@ pub(super) fn target(item: &Value) -> Option<Value> {
 
 /// Returns the changes that syncing the `wanted` manifests would make to the live resources in `found`. Hooks and
 /// Secrets are not compared.
-pub(super) fn changes_against(found: &Value, wanted: Vec<Value>, output: &mut Output) -> Vec<Change> {
+fn changes_against(found: &Value, wanted: Vec<Value>, output: &mut Output) -> Vec<Change> {
     let mut items: BTreeMap<[String; 4], &Value> = BTreeMap::new();
     for item in view::items(found, &["items"]).filter(|item| item.get("hook") != Some(&Value::Bool(true))) {
         items.insert(key(item), item);
+    }
+    let mut by_name: BTreeMap<[String; 3], Vec<[String; 4]>> = BTreeMap::new();
+    for place @ [group, kind, _, name] in items.keys() {
+        by_name.entry([group, kind, name].map(String::clone)).or_default().push(place.clone());
     }
     let mut changes = Vec::new();
     for object in wanted {
@@ -237,10 +260,12 @@ pub(super) fn changes_against(found: &Value, wanted: Vec<Value>, output: &mut Ou
         let own = object_key(&object);
         let [group, kind, namespace, name] = &own;
         // A manifest may omit its namespace.
-        let place = items
-            .keys()
-            .find(|[g, k, n, m]| g == group && k == kind && m == name && (n == namespace || namespace.is_empty()));
-        let place = place.cloned();
+        let place = if namespace.is_empty() {
+            let mut places = by_name.get(&[group, kind, name].map(String::clone)).into_iter().flatten();
+            places.find(|place| items.contains_key(*place)).cloned()
+        } else {
+            items.contains_key(&own).then(|| own.clone())
+        };
         if let Some([_, _, namespace, _]) = place.as_ref().filter(|[_, _, namespace, _]| !namespace.is_empty()) {
             json::set(&mut object, &["metadata", "namespace"], Value::String(namespace.clone()));
         }

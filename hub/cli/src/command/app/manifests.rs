@@ -75,8 +75,11 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
 }
 
 async fn live(client: &Client, address: &str, output: &mut Output) -> Result<Vec<Value>> {
-    let found = client.get(&format!("{address}/managedresources")).await?;
-    diff::warn_withheld(&found, output);
-    let parse = |item: &Value| serde_json::from_str::<Value>(json::text(item, &["liveState"])).ok();
-    Ok(view::items(&found, &["items"]).filter_map(parse).filter(Value::is_object).collect())
+    let mut objects = Vec::new();
+    let visit = |item: Value| {
+        diff::warn_withheld(&item, output);
+        objects.extend(serde_json::from_str(json::text(&item, &["liveState"])).ok().filter(Value::is_object));
+    };
+    client.for_each_item(&format!("{address}/managedresources"), visit).await?;
+    Ok(objects)
 }

@@ -1,5 +1,7 @@
 //! `app resources`, `app get -o tree` and `app get-resource`: show the resources that an Application has deployed.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
@@ -153,7 +155,7 @@ fn table(list: &Value, output: &mut Output) -> Result<()> {
 /// status.
 pub(super) async fn app_tree(client: &Client, app: &Value, detailed: bool, output: &mut Output) -> Result<()> {
     let tree = read_tree(client, &app_path(&super::key(app)), output).await?;
-    let rows = view::resource_rows(app);
+    let rows: BTreeMap<_, _> = view::resource_rows(app).into_iter().rev().map(|row| (row.key.clone(), row)).collect();
     let narrow: &[&str] = &["KIND/NAME", "STATUS", "HEALTH", "MESSAGE"];
     let mut table =
         Table::new(if detailed { &["KIND/NAME", "STATUS", "HEALTH", "AGE", "MESSAGE", "REASON"] } else { narrow });
@@ -162,7 +164,7 @@ pub(super) async fn app_tree(client: &Client, app: &Value, detailed: bool, outpu
     for line in lines(&nodes) {
         let text = |path: &[&str]| json::text(line.node, path).to_owned();
         let key = ["group", "kind", "namespace", "name"].map(|field| text(&[field]));
-        let row = rows.iter().find(|row| row.key == key).cloned().unwrap_or_default();
+        let row = rows.get(&key).cloned().unwrap_or_default();
         let health = if row.health.is_empty() { text(&["health", "status"]) } else { row.health };
         let mut cells = vec![format!("{}{}/{}", line.branch, text(&["kind"]), text(&["name"])), row.status, health];
         if detailed {
@@ -183,12 +185,12 @@ pub(super) async fn get_resource(client: &Client, options: GetResource, output: 
         "namespace": options.resource_namespace.clone().unwrap_or_default(),
         "name": options.resource_name.clone().unwrap_or_default(),
     });
-    let found = client.get(&format!("{address}/managedresources?{}", query(&wanted, "name"))).await?;
     let fits = |item: &Value, field: &str, wanted: Option<&String>| {
         wanted.is_none_or(|wanted| json::text(item, &[field]) == wanted)
     };
     let mut objects: Vec<Value> = Vec::new();
-    for item in view::items(&found, &["items"]) {
+    let visit = |item: Value| {
+        let item = &item;
         let chosen = fits(item, "kind", Some(&options.kind))
             && fits(item, "group", options.group.as_ref())
             && fits(item, "name", options.resource_name.as_ref())
@@ -197,7 +199,8 @@ pub(super) async fn get_resource(client: &Client, options: GetResource, output: 
         if chosen && live.is_object() {
             objects.push(options.shown(live));
         }
-    }
+    };
+    client.for_each_item(&format!("{address}/managedresources?{}", query(&wanted, "name")), visit).await?;
     if objects.is_empty() {
         let what = options.resource_name.as_deref().unwrap_or(&options.kind);
         return Err(Failure::new(format!("Resource '{what}' not found in the cluster")).into());

@@ -307,14 +307,7 @@ impl Sync {
                     None
                 }
             };
-            let found = client.get(&format!("{address}/managedresources")).await?;
-            let changes: Vec<diff::Change> = match wanted {
-                Some(mut wanted) => {
-                    super::chart_preview::complete(client, &key(app), (&mut wanted, &found), output).await?;
-                    diff::changes_against(&found, wanted, output)
-                }
-                None => view::items(&found, &["items"]).filter_map(diff::change).collect(),
-            };
+            let changes = diff::changes(client, &key(app), wanted, output).await?;
             diff::show(&changes, output)?;
             count += changes.len();
         }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use windlass_formats::command;
 
-/// The maximum total size of the changed files. The hub's own limit on a request is usually lower.
+/// The maximum total size of the changed files. It is that of the largest Application.
 const UPLOAD_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) fn git(directory: &Path, arguments: &[&str]) -> Result<String> {

@@ -87,6 +87,9 @@ impl ProjectAccess {
                 self.check_object(&ResourceKey { kind, namespace, ..ResourceKey::default() }, reported)?;
             }
             AskRequest::Live { keys, .. } => keys.iter().try_for_each(|key| self.check_object(key, reported))?,
+            AskRequest::Resources { selection, .. } => {
+                selection.exact().into_iter().try_for_each(|key| self.check_object(key, reported))?;
+            }
             AskRequest::Events { object, .. }
             | AskRequest::Actions { object, .. }
             | AskRequest::Predict { object, .. }
