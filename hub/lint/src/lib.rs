@@ -23,6 +23,7 @@ mod patches;
 mod policies;
 mod repository;
 mod rules;
+mod sizes;
 
 use windlass_model::{jsonnet::Evaluator, windows::Moment};
 use windlass_render::Tree;

@@ -5,9 +5,9 @@ use windlass_formats::{
     json,
     yaml::{self, Outline, SourceRange},
 };
-use windlass_render::{EntryKind, Tree, decode_manifest_file, list_items, parse_yaml_manifests};
+use windlass_render::{EntryKind, Tree, TreeError, decode_manifest_file, list_items, parse_yaml_manifests};
 
-use crate::{Limits, patches::KustomizeUse};
+use crate::{Limits, patches::KustomizeUse, sizes};
 
 /// Directories that are skipped because they contain no manifests.
 const SKIPPED_DIRECTORIES: [&str; 2] = [".git", "node_modules"];
@@ -23,6 +23,8 @@ pub(crate) struct Repository<'t> {
     pub(crate) tree: &'t dyn Tree,
     pub(crate) files: Vec<File>,
     pub(crate) kustomize: KustomizeUse,
+    /// The path of each file that was too large to lint and that the hub would refuse, with the reason.
+    pub(crate) oversized: Vec<(String, String)>,
 }
 
 /// A parsed YAML or JSON file.
@@ -62,7 +64,7 @@ impl<'t> Repository<'t> {
     /// `notes`.
     pub(crate) fn read(tree: &'t dyn Tree, limits: &Limits, notes: &mut Vec<String>) -> Self {
         let (mut files, mut entries, mut bytes) = (Vec::new(), 0_usize, 0_usize);
-        let mut open = vec![String::new()];
+        let (mut open, mut oversized) = (vec![String::new()], Vec::new());
         while let Some(directory) = open.pop() {
             let listed = match tree.list(&directory) {
                 Ok(listed) => listed.unwrap_or_default(),
@@ -86,12 +88,17 @@ impl<'t> Repository<'t> {
                     EntryKind::File if is_wanted(&path) => match tree.read(&path) {
                         Ok(Some(content)) if content.len() > limits.file_bytes => {
                             notes.push(format!("{path} was skipped: it is larger than {} bytes", limits.file_bytes));
+                            oversized.extend(sizes::file_refusal(&content).map(|reason| (path, reason)));
                         }
                         Ok(Some(content)) => {
                             bytes = bytes.saturating_add(content.len());
                             files.extend(File::read(path, &content));
                         }
                         Ok(None) => {}
+                        // A JSON file that cannot be read may belong to another tool.
+                        Err(TreeError::TooLarge { .. }) if !path.ends_with(".json") => {
+                            oversized.push((path, sizes::oversized_file()));
+                        }
                         Err(error) => notes.push(error.to_string()),
                     },
                     _ => {}
@@ -109,7 +116,7 @@ impl<'t> Repository<'t> {
         let charts: Vec<String> =
             files.iter().filter_map(|file| file.path.strip_suffix("Chart.yaml")).map(str::to_owned).collect();
         files.retain(|file| !charts.iter().any(|chart| file.path.starts_with(&format!("{chart}templates/"))));
-        Self { tree, kustomize: KustomizeUse::of(&files), files }
+        Self { tree, kustomize: KustomizeUse::of(&files), files, oversized }
     }
 
     pub(crate) fn file(&self, path: &str) -> Option<&File> {

@@ -272,6 +272,12 @@ fn errors(files: &[(&str, &str)]) -> Vec<String> {
     errors.map(|finding| format!("{}: {}", finding.file, finding.message)).collect()
 }
 
+#[test]
+fn a_file_that_is_too_large_for_the_hub_is_an_error() {
+    let found = errors(&[("all.yaml", &"#".repeat((16 << 20) + 1))]);
+    assert_eq!(found, ["all.yaml: the file exceeds the hub's limit `source_file_bytes` of 16777216"]);
+}
+
 fn application(spec: &str) -> String {
     format!(
         "apiVersion: argoproj.io/v1alpha1\nkind: Application\nmetadata: {{name: web}}\nspec: {{project: p, {spec}}}\n"

@@ -189,7 +189,7 @@ fn standard_input(options: &Lint) -> Result<LintTarget> {
         )
         .into());
     }
-    let limit = u64::try_from(Limits::default().file_bytes).unwrap_or(u64::MAX).saturating_add(1);
+    let limit = windlass_render::Limits::default().source_file_bytes.saturating_add(1);
     let mut bytes = Vec::new();
     std::io::stdin().take(limit).read_to_end(&mut bytes).context("cannot read standard input")?;
     Ok(LintTarget { root: None, tree: Box::new(MemoryTree::new([(STDIN, bytes)])), paths: vec![String::new()] })

@@ -1,4 +1,6 @@
-//! Rules for YAML syntax errors and duplicate keys.
+//! Rules for YAML syntax errors, duplicate keys and size limits.
+
+use std::collections::BTreeMap;
 
 use windlass_formats::yaml::{self, ErrorKind, Outline, SourceRange};
 
@@ -6,6 +8,7 @@ use crate::{
     edit,
     finding::{Edit, Finding, Findings, Rule, Severity},
     repository::{Document, File, Repository},
+    sizes,
 };
 
 static SYNTAX: Rule = Rule::new(
@@ -20,7 +23,13 @@ static DUPLICATE_KEY: Rule = Rule::new(
     "A mapping has a duplicate key. kubectl and Argo CD silently keep only the last value, and Kustomize rejects \
      most duplicates. Windlass does the same, but merges the values in argoproj.io resources.",
 );
-pub(super) static RULES: &[&Rule] = &[&SYNTAX, &DUPLICATE_KEY];
+static TOO_LARGE: Rule = Rule::new(
+    "yaml/too-large",
+    Severity::Error,
+    "The file or one of its manifests exceeds a default size limit of the hub, so an Application that reads the file \
+     fails to render. Split it, or raise the limit in the hub's configuration and ignore this rule.",
+);
+pub(super) static RULES: &[&Rule] = &[&SYNTAX, &DUPLICATE_KEY, &TOO_LARGE];
 
 pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
     for file in &repository.files {
@@ -30,6 +39,15 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
         for document in file.roots() {
             duplicates(document, document.outline, findings);
         }
+    }
+    for document in repository.documents() {
+        if let Some(reason) = sizes::manifest_refusal(document.value) {
+            findings.push(Finding::new(&TOO_LARGE, document.file, document.at(&["kind"]).place(), reason));
+        }
+    }
+    for (path, reason) in &repository.oversized {
+        let start = SourceRange { line: 1, column: 1, end_line: 1, end_column: 1 };
+        findings.push(Finding::new(&TOO_LARGE, &File::unparsed(path.clone(), b""), start, reason));
     }
 }
 
@@ -50,11 +68,13 @@ fn duplicates(document: Document<'_>, node: &Outline, findings: &mut Findings) {
     for item in node.items() {
         duplicates(document, item, findings);
     }
+    let mut seen = BTreeMap::new();
     for (index, (key, value)) in node.entries().iter().enumerate() {
         duplicates(document, value, findings);
-        let first =
-            node.entries().iter().take(index).find(|(other, _)| other.text() == key.text() && key.text() != "<<");
-        let Some((first_key, first)) = first else { continue };
+        let &mut (first_index, first_key, first) = seen.entry(key.text()).or_insert((index, key, value));
+        if first_index == index || key.text() == "<<" {
+            continue;
+        }
         let (name, line) = (key.text(), first_key.place.line);
         let message = if merged {
             format!("duplicate key `{name}` (first on line {line}): kubectl and Argo CD drop the first value")
