@@ -255,20 +255,3 @@ fn the_charts_have_the_current_version() -> Result<()> {
     }
     Ok(())
 }
-
-#[test]
-fn the_reference_lists_every_value_of_the_hub_chart() -> Result<()> {
-    let page = fs::read_to_string(workspace_root().join("deploy/docs/reference/hub-chart.md"))?;
-    let values = read_yaml(&chart_directory(HUB).join("values.yaml"))?;
-    let mut open = vec![(String::new(), &values)];
-    while let Some((prefix, group)) = open.pop() {
-        for (key, value) in group.as_object().context("not a map")? {
-            let path = format!("{prefix}{key}");
-            if !page.contains(&format!("`{path}`")) {
-                ensure!(value.as_object().is_some_and(|map| !map.is_empty()), "hub-chart.md lacks `{path}`");
-                open.push((format!("{path}."), value));
-            }
-        }
-    }
-    Ok(())
-}

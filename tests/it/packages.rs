@@ -105,9 +105,10 @@ fn every_command_has_a_man_page_with_its_flags_and_examples() -> Result<()> {
         generate.arg(binaries.path(name)?).arg("1").arg(folder.path()).env("WINDLASS_HUB_DATA", "/of/the/builder");
         output(&mut generate)?;
     }
-    let reference = fs::read_to_string(workspace_root().join("deploy/docs/reference/cli/app.md"))?;
-    for heading in reference.lines().filter_map(|line| line.strip_prefix("## ")) {
-        ensure!(folder.join(format!("{}.1", heading.replace(' ', "_"))).is_file(), "{heading} has no page");
+    let reference = fs::read_to_string(workspace_root().join("deploy/docs/reference/cli.md"))?;
+    let listed = reference.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    for name in listed.filter(|name| name.starts_with("windlass")).chain(["windlass app actions run"]) {
+        ensure!(folder.join(format!("{}.1", name.replace(' ', "_"))).is_file(), "{name} has no page");
     }
     for words in
         [&["windlass", "app", "sync"][..], &["windlass", "app"], &["windlass-hub", "init"], &["windlass-agent"]]

@@ -1,9 +1,8 @@
-//! Generates the manual's references for kinds, conditions and blockers from the code, and tests that the pages are current.
+//! Generates the manual's references for conditions and blockers from the code, and tests that the pages are current.
 
 mod blockers;
 mod catalogue;
 mod conditions;
-mod kinds;
 
 use std::{env, fs};
 
@@ -12,11 +11,6 @@ use windlass_tests::workspace_root;
 
 /// The command that regenerates the pages.
 const UPDATE_COMMAND: &str = "WINDLASS_UPDATE_DOCS=1 cargo test -p windlass-tests reference_is_current";
-
-#[test]
-fn the_kinds_reference_is_current() -> Result<()> {
-    check_page("kinds.md", "protocol/model/src/schema/native.json", &kinds::blocks())
-}
 
 #[test]
 fn the_conditions_reference_is_current() -> Result<()> {

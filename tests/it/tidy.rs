@@ -160,11 +160,14 @@ fn the_manual_names_every_key_of_the_configuration() -> Result<()> {
 #[test]
 fn the_limits_in_the_manual_equal_those_in_the_code() -> Result<()> {
     let root = workspace_root();
-    let page = fs::read_to_string(root.join("deploy/docs/reference/limits.md")).context("read limits.md")?;
     let contents = contents(&root)?;
     let product = contents.iter().filter(|(path, _)| !path.starts_with("chaos/") && !path.contains("tests/"));
     let files: Vec<_> = product.filter_map(|(path, text)| DefiningFile::new(path, text)).collect();
-    report(manual::check_limits(&page, &files)?)
+    for path in ["deploy/docs/reference/limits.md", ".github/LIMITS.md"] {
+        let page = fs::read_to_string(root.join(path)).with_context(|| format!("read {path}"))?;
+        report(manual::check_limits(&page, &files)?).with_context(|| format!("check {path}"))?;
+    }
+    Ok(())
 }
 
 /// Parses every Markdown file of the project.

@@ -10,7 +10,7 @@ use windlass_model::status::{
 
 use super::table;
 
-const INTRODUCTION: &str = r#"# Blockers
+const INTRODUCTION: &str = r"# Blockers
 
 A blocker is a reason why an Application lacks a change. `windlass app explain` prints all of them, each with its next step:
 
@@ -19,42 +19,15 @@ windlass app explain shop
 windlass app list --waiting
 ```
 
-`app get`, `app wait` and the web UI show the same list. The API has it in the Application's `status.blockers`:
-
-```yaml
-- reason: BrokenReceiver
-  message: Pruning waits until Application argocd/blog renders again, ...
-  object: {kind: Application, namespace: argocd, name: blog}
-  resources: [{group: "", kind: Service, namespace: shop, name: search}]
-  since: "2027-01-04T09:12:40Z"
-  ends: AtTime
-  until: "2027-01-04T10:12:40Z"
-  remedy:
-    message: fix the Application or ApplicationSet that the message names, or restore the resources in Git
-  override:
-    command: windlass app sync argocd/shop --prune --approve-prune
-    risk: deletes resources that may have moved to another Application, with any data in them
-  command: windlass app sync argocd/shop --prune --approve-prune
-```
-
-| field | meaning |
-|---|---|
-| `error` | `true` if something has failed. Otherwise, the wait is intended. |
-| `object` | The cause, if it is an object of the hub. If you may not read that object, its name is hidden everywhere in the list. |
-| `resources`, `moreResources` | The first 20 resources whose prune waits, and the number of the others. |
-| `since` | The start of the wait, if it is recorded. For the agent's blockers, it is at the earliest the agent's start. |
-| `ends` | `Automatically` when the cause ends, `AtTime` at `until` at the latest, or `Manually`. |
-| `remedy` | The next step: a `message` to follow, a `command` to run, or both in that order. Every blocker has one. |
-| `override` | A `command` that defeats the safeguard, and its `risk`. |
-| `remedy.action`, `override.action` | The command as data, for clients other than the CLI, such as `{type: Decide, rollout: {namespace: argocd, name: shop-7}, decision: approve}`. Only some commands have one. |
-| `command` | For scripts: a command that ends the wait, if there is one. It may override a safeguard. |
+`app get`, `app wait` and the web UI show the same list. The API has it in the Application's
+[`status.blockers`](../../../.github/CLIENT-ROUTES.md#blockers).
 
 A remedy never defeats a safeguard, including that of another blocker. For example, `app sync --prune` is the remedy for `PruneDisabled`. While
 a newer commit waits for an approval, it is the override, because it would also deploy that commit.
 
 An Application can be Synced while its own spec is behind Git, for example until you sync its parent. It then has the blocker `OwnerPending`
 or `RemovedFromGit`. If the parent or the ApplicationSet fails, the hub cannot tell whether the spec has changed, and the blocker is
-`OwnerFailing`. `app wait` keeps waiting for all three. To ignore them, run `app wait --health --operation`."#;
+`OwnerFailing`. `app wait` keeps waiting for all three. To ignore them, run `app wait --health --operation`.";
 
 const FOR_SCRIPTS: &str = r"Many blockers also appear in `status.conditions`, which Argo CD's clients, metrics and `app list --condition` use. A resource with the status
 `PruneSkipped` in `status.operationState.syncResult` has a `skipReason`. Only `status.blockers` lists every wait.";
@@ -78,12 +51,14 @@ pub(super) fn blocks() -> Vec<String> {
          confirmation of a prune at an air-gapped site. A newer revision supersedes a running sync by ending it early."
             .to_owned(),
         "A user with `override` can still sync a frozen Application, and `app sync --override` passes `Dependency` and `Quarantined`. A \
-         sync window with `manualSync: true` stops no request of a user."
+         sync window with `manualSync: true` stops no request of a user. Under `DataSwap`, self-heal continues at the previous revision, \
+         unless the namespace has changed."
             .to_owned(),
         "## Prunes".to_owned(),
-        "These blockers keep single resources. [The other resources are synced](pruning.md#prunes-that-wait).".to_owned(),
+        "These blockers keep single resources. The other resources are synced.".to_owned(),
         reasons(prunes),
-        "Some of them also stop other deletions, and some have an override. An approval covers data only if you name it with `--resource`."
+        "Some of them also stop other deletions, and some have an override. An approval covers data only if you name it with `--resource`. \
+         `Frozen` does not stop the prunes of a rollback that you request during the freeze."
             .to_owned(),
         table(["reason", "also stops", "override"], RULES.iter().map(rule_row)),
         "## Names for scripts".to_owned(),
@@ -110,15 +85,15 @@ fn reason_row(reason: Reason) -> [String; 3] {
 fn guide(reason: Reason) -> Option<&'static str> {
     let page = match reason {
         Reason::ComparisonFailed => "../how-to/troubleshoot.md#the-status-is-unknown",
-        Reason::UnverifiedSignature => "../how-to/verify-charts.md#resolve-a-refused-version",
+        Reason::UnverifiedSignature => "../how-to/verify-signatures.md#when-verification-fails",
         Reason::InvalidDependency | Reason::Dependency => "../how-to/order-applications.md",
         Reason::Quarantined => "rollouts.md#quarantine",
         Reason::Aborted => "rollouts.md#pause-and-abort",
-        Reason::Hotfix => "../how-to/hotfix.md",
-        Reason::RolledBackAtSite => "../how-to/network-changes.md",
+        Reason::Hotfix => "../how-to/manage-rollouts.md#deploy-a-hotfix",
+        Reason::RolledBackAtSite => "../how-to/edge-sites.md#undo-changes-that-cut-a-cluster-off",
         Reason::Held => "../how-to/backup-and-restore.md#review-and-resume",
         Reason::Frozen => "../how-to/freeze.md",
-        Reason::ObserveMode => "../how-to/observe-a-cluster.md",
+        Reason::ObserveMode => "../how-to/migrate-from-argo-cd.md#observe-mode",
         Reason::AgentPending => "../how-to/add-clusters.md",
         Reason::AgentTooOld => "../how-to/upgrade.md#older-agents",
         Reason::Throttled => "limits.md#shares-of-projects",
@@ -128,7 +103,9 @@ fn guide(reason: Reason) -> Option<&'static str> {
         Reason::DeletionPending => "rollouts.md#deleted-applications",
         Reason::GeneratedValue => "../how-to/helm.md#keep-a-live-password",
         Reason::DataSwap | Reason::LargePrune | Reason::DeletionNotSent => "../how-to/deletion-safeguard.md",
-        Reason::UnknownReceiver | Reason::BrokenReceiver => "pruning.md#moves-to-a-broken-application",
+        Reason::UnknownReceiver | Reason::BrokenReceiver => {
+            "../how-to/deletion-safeguard.md#moves-to-a-broken-application"
+        }
         _ => return None,
     };
     Some(page)

@@ -49,7 +49,7 @@ pub(super) const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: conditions::SECRET_REFERENCE_WARNING,
-        meaning: "A Secret keeps the last value of a [reference](annotations.md#secret-references), because its source gives none.",
+        meaning: "A Secret keeps the last value of a [reference](../how-to/cluster-values.md#secret-values), because its source gives none.",
         next_step: "Restore the source, or remove the reference.",
     },
     CatalogueEntry {
@@ -100,7 +100,7 @@ pub(super) const CLUSTER_WARNINGS: &[CatalogueEntry] = &[
     CatalogueEntry {
         name: LEASE_WARNING,
         meaning: "The agent is running without a leader election Lease.",
-        next_step: "Grant the agent [permission to use Leases](agent.md#without-permission-for-leases).",
+        next_step: "Grant the agent [permission to use Leases](agent.md#failover).",
     },
     CatalogueEntry {
         name: windlass_model::site::LOCAL_HOLD,

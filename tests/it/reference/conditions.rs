@@ -30,7 +30,7 @@ const HUB_CONDITIONS: &[CatalogueEntry] = &[
     entry(
         NOTIFICATION_WARNING,
         "A subscription of the Application is invalid, or a notification could not be delivered.",
-        "Correct the setting that the message names. See [Failures](../concepts/notifications.md#failures).",
+        "Correct the setting that the message names. See [Failures](../how-to/notifications.md#failures).",
     ),
     entry(
         STATUS_INCOMPLETE,
@@ -128,7 +128,7 @@ const GENERATION_REASONS: &[CatalogueEntry] = &[
     entry(
         "RenderTemplateParamsError",
         "The template or `templatePatch` cannot be rendered with the generated parameters.",
-        "Fix the [template](templates.md) or its parameters.",
+        "Fix the [template](../how-to/applicationsets.md#templates) or its parameters.",
     ),
 ];
 

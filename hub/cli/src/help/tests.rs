@@ -17,7 +17,7 @@ const SUMMARY_CHARS_MAX: usize = 100;
 const EXAMPLE_CHARS_MAX: usize = 94;
 
 /// Returns every visible command with its path, each followed by its subcommands.
-pub(super) fn visible_commands<'a>(command: &'a Command, path: &str) -> Vec<(String, &'a Command)> {
+fn visible_commands<'a>(command: &'a Command, path: &str) -> Vec<(String, &'a Command)> {
     let mut found = vec![(path.to_owned(), command)];
     for subcommand in visible_subcommands(command) {
         found.extend(visible_commands(subcommand, &format!("{path} {}", subcommand.get_name())));

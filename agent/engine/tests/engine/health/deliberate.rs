@@ -1,4 +1,4 @@
-//! The deliberate differences from Argo CD 3.4.3. The manual lists the same ones in `deploy/docs/reference/health.md`.
+//! The deliberate differences from Argo CD 3.4.3. `tests/README.md` lists the same ones.
 
 use serde_json::Value;
 use windlass_formats::json::{at, text};
