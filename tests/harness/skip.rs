@@ -11,16 +11,14 @@ use std::{
     thread,
 };
 
-/// Returns the directory `../shared/NAME` next to the checkout, or reports a skip if it is missing.
+/// Returns the directory `$WINDLASS_TEST_INPUTS/NAME`, or reports a skip if it is missing.
 ///
-/// It contains external examples that the project may not publish, so a fresh clone lacks it.
+/// It contains external examples that the project may not publish, so a clone lacks it.
 pub fn shared(name: &str) -> Option<PathBuf> {
-    let crate_folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let checkout = crate_folder.ancestors().find(|folder| folder.join("Cargo.lock").is_file());
-    let examples = checkout.and_then(Path::parent).map(|beside| beside.join("shared").join(name));
+    let examples = env::var_os("WINDLASS_TEST_INPUTS").map(|inputs| Path::new(&inputs).join(name));
     let found = examples.filter(|folder| folder.is_dir());
     if found.is_none() {
-        skipped(&format!("../shared/{name} does not exist next to this checkout"));
+        skipped(&format!("WINDLASS_TEST_INPUTS does not name a directory that contains {name}"));
     }
     found
 }

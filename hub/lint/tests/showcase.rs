@@ -1,4 +1,4 @@
-//! Lints an external sample repository, read from `../shared/showcase` next to the checkout, and checks that each
+//! Lints an external sample repository, read from `$WINDLASS_TEST_INPUTS/showcase`, and checks that each
 //! known misconfiguration is reported in the right file. `rules.rs` does the same for a repository in this crate.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]

@@ -1,7 +1,7 @@
 //! Benchmarks in-process rendering of public charts against the real `helm template`.
 //!
-//! `cargo bench -p windlass-render --bench charts` renders ten charts from `../shared/conformance/helm`, if that
-//! directory exists next to the checkout. Each round goes from file contents to printed output without caching, and
+//! `cargo bench -p windlass-render --bench charts` renders ten charts from `$WINDLASS_TEST_INPUTS/conformance/helm`,
+//! if that directory exists. Each round goes from file contents to printed output without caching, and
 //! both implementations must produce the same bytes. `tests/tools/helm/build` builds `helm`, which needs Go and takes a
 //! few minutes the first time.
 
@@ -39,11 +39,11 @@ const CHARTS: [&str; 10] = [
 ];
 
 fn main() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/conformance/helm");
-    if !root.is_dir() {
-        println!("SKIPPED: ../shared/conformance/helm does not exist next to this checkout");
+    let root = std::env::var_os("WINDLASS_TEST_INPUTS").map(|inputs| Path::new(&inputs).join("conformance/helm"));
+    let Some(root) = root.filter(|root| root.is_dir()) else {
+        println!("SKIPPED: WINDLASS_TEST_INPUTS does not name a directory that contains conformance/helm");
         return;
-    }
+    };
     let Some(program) = program() else {
         println!("SKIPPED: the comparison with helm needs Go");
         return;

@@ -1,5 +1,5 @@
 //! Compares chart rendering with recorded `helm template` output, for the public charts and small rule tests in
-//! `../shared/conformance/helm`.
+//! `$WINDLASS_TEST_INPUTS/conformance/helm`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! A sample repository's ApplicationSets and projects, read from `../shared/showcase` beside the checkout.
+//! A sample repository's ApplicationSets and projects, read from `$WINDLASS_TEST_INPUTS/showcase`.
 
 use serde_json::Value;
 use windlass_decide::projects::{ResolvedDestination, permitted};

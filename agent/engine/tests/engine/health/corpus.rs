@@ -1,4 +1,4 @@
-//! Argo CD's own samples, read from `../shared/conformance/health` next to the checkout.
+//! Argo CD's own samples, read from `$WINDLASS_TEST_INPUTS/conformance/health`.
 
 use std::fs;
 
