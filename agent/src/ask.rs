@@ -205,6 +205,13 @@ impl RequestHandler {
         let of = request.of().filter(|_| !matches!(request, AskRequest::TerminalInput { .. }));
         let Some(of) = of else { return self.prepare(request, ManagedObjects::new()).await };
         let handler = self.within(of, scope).await?;
+        // Without the manifests, a diff would show every resource as deleted. One live object can still be read.
+        let is_diff = matches!(&request, AskRequest::Resources { selection, .. } if selection.named().is_none());
+        let command = |application, uid, reply| Command::AwaitsTarget { application, uid, reply };
+        if is_diff && self.query_executor(of, command).await? {
+            let message = format!("the agent has not yet loaded the manifests of {}; retry later", of.application);
+            return Err(AskError::new(AskFailure::Timeout, message));
+        }
         let selection = match &request {
             AskRequest::Resources { selection, .. } => selection.clone(),
             AskRequest::Live { keys, .. } if !keys.is_empty() => ResourceSelection::of_keys(keys.iter().cloned()),

@@ -502,6 +502,9 @@ impl Executor {
                 // Sending fails only if the request was cancelled.
                 let _ = reply.send(slot.map(|slot| slot.reconciler.managed_where(&|key| selection.matches(key))));
             }
+            Command::AwaitsTarget { application, uid, reply } => {
+                let _ = reply.send(self.slots.get(&(application, uid)).map(|slot| slot.reconciler.awaits_target()));
+            }
             Command::Access { application, uid, reply } => {
                 let rules = self.rules.of(&application, &uid);
                 let slot = self.slots.get(&(application, uid));

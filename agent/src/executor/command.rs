@@ -43,6 +43,8 @@ pub(crate) enum Command {
         selection: Box<ResourceSelection>,
         reply: oneshot::Sender<Option<ManagedObjects>>,
     },
+    /// Return whether an assignment's target manifests have yet to be loaded.
+    AwaitsTarget { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<bool>> },
     /// Return the orphaned resources in an assignment's destination namespace.
     Orphans { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<Vec<TreeNode>>> },
     /// Confirm the releases that wait for a new connection to a hub. The successful attempt began at `opened_at`.

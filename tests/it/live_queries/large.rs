@@ -50,6 +50,13 @@ fn a_large_application_can_be_read_and_planned() -> Result<()> {
         let summary = api.get(0, &format!("{path}?view=summary")).await?;
         ensure!(names(&summary).len() == 6 && summary["items"][0]["liveState"] == "{}", "{:?}", names(&summary));
 
+        // Argo CD's CLI sends both states of a resource in addition to its manifest.
+        let manifest = config_map(1, "y").to_string();
+        let resource = json!({"kind": "ConfigMap", "namespace": "default", "name": "large-1", "targetState": manifest});
+        let request = json!({"liveResources": [resource], "targetManifests": [manifest]});
+        let diff = api.send(0, Method::GET, "/api/v1/applications/shop/server-side-diff", Some(&request)).await.ok()?;
+        ensure!(diff["modified"] == true, "the server-side diff lacks the change");
+
         let upload = |number| STANDARD.encode(config_map(number, "y").to_string());
         let files = json!({"0.json": upload(0), "1.json": upload(1)});
         let plan = json!({"spec": {"repoURL": format!("file://{}", repository.display()), "files": files}});

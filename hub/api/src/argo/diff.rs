@@ -29,8 +29,10 @@ use crate::{
     subresources::live::prediction::apply_changes,
 };
 
-/// The maximum size of a request that uploads files, including their base64 encoding.
+/// The maximum size of a request that uploads files, including their base64 encoding, or several states of a resource.
 pub(super) const UPLOAD_BYTES_MAX: usize = 16 << 20;
+/// The gRPC method of [`server_side`].
+pub(super) const SERVER_SIDE_METHOD: &str = "/application.ApplicationService/ServerSideDiff";
 
 /// Renders an Application from an uploaded archive. The body is a sequence of JSON objects: the `query`, and then each
 /// `chunk` of a gzipped tar file.
@@ -80,7 +82,9 @@ fn parse_upload(bytes: &[u8]) -> Result<(Value, Vec<u8>), ArgoError> {
 }
 
 /// Compares each manifest in the request with its live resource. The live states in the request are not used.
-pub(super) async fn server_side(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
+pub(super) async fn server_side(gate: &ArgoRequest<'_>, name: &str, body: Body) -> ArgoResult {
+    let input =
+        ArgoRequest::parse_body(&body::read(body, UPLOAD_BYTES_MAX, gate.api.context.limits.body_timeout).await?)?;
     let list = |field: &str| input.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let (resources, targets) = (list("liveResources"), list("targetManifests"));
     if resources.len() != targets.len() {

@@ -139,7 +139,7 @@ async fn call(api: Arc<ApiServer>, protocol: GrpcProtocol, request: Request<Body
     let (method, anonymous_slot) = admit(&api, &mut parts).await?;
     let frames = if anonymous_slot.is_some() {
         crate::server::body::read(body, ANONYMOUS_BODY_BYTES_MAX, api.context.limits.body_timeout).await
-    } else if method.streams_input() {
+    } else if method.streams_input() || parts.uri.path() == super::diff::SERVER_SIDE_METHOD {
         crate::server::body::read(body, super::diff::UPLOAD_BYTES_MAX, api.context.limits.body_timeout).await
     } else {
         api.read_body(body).await

@@ -72,7 +72,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, name: &str, path: &[&str], 
             Ok(request::json(&json!({})))
         }
         ("POST", ["resource"]) => patch_resource(gate, name, body).await,
-        ("GET", ["server-side-diff"]) => super::diff::server_side(gate, name, &gate.body(body).await?).await,
+        ("GET", ["server-side-diff"]) => super::diff::server_side(gate, name, body).await,
         ("GET", ["revisions", _, "chartdetails" | "ocimetadata"]) => {
             Err(unimplemented("chart details and OCI metadata are not supported by this API"))
         }

@@ -154,11 +154,15 @@ impl<'a> ArgoRequest<'a> {
 
     /// Reads the request body as a JSON object. An empty body is treated as `{}`.
     pub(super) async fn body(&self, body: Body) -> Result<Value, ArgoError> {
-        let bytes = self.api.read_body(body).await?;
+        Self::parse_body(&self.api.read_body(body).await?)
+    }
+
+    /// Parses a request body as [`Self::body`] does.
+    pub(super) fn parse_body(bytes: &[u8]) -> Result<Value, ArgoError> {
         if bytes.is_empty() {
             return Ok(Value::Object(serde_json::Map::new()));
         }
-        let value: Value = serde_json::from_slice(&bytes)
+        let value: Value = serde_json::from_slice(bytes)
             .map_err(|error| ArgoError::invalid(format!("the body of the request is not JSON: {error}")))?;
         if !value.is_object() || crate::server::body::depth(&value) > crate::server::body::DEPTH_MAX {
             return Err(ArgoError::invalid("the body of the request is not an object"));

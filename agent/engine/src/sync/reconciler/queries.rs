@@ -75,6 +75,13 @@ impl Reconciler {
         self.managed_where(&|_| true)
     }
 
+    /// Returns whether the target bundle has yet to be loaded. Until then, [`Self::managed`] lacks every manifest.
+    #[must_use]
+    pub fn awaits_target(&self) -> bool {
+        let is_loading = |digest| self.bundles.comparison(digest).is_none() && !self.bundles.has_failed_to_load(digest);
+        !self.is_skipped() && self.inputs.assignment.target.as_ref().is_some_and(|target| is_loading(target.digest))
+    }
+
     /// Returns the part of [`Self::managed`] whose keys are selected. Another resource costs only the test of its key.
     #[must_use]
     pub fn managed_where(&self, is_selected: &dyn Fn(&ResourceKey) -> bool) -> BTreeMap<ResourceKey, ManagedObject> {
