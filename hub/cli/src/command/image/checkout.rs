@@ -17,7 +17,7 @@ use crate::command::plan::local::git;
 
 /// The endings of the names of the files that are searched, in addition to the files without an extension.
 const ENDINGS: [&str; 7] = [".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".env", ".tpl"];
-/// The maximum size of a searched file. The hub accepts no larger upload.
+/// The maximum size of a searched file. A larger one is rarely handwritten.
 pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
 /// The parts of the keys under which a version such as `2` or `main` is looked for.
 const VERSION_KEYS: [&str; 8] = ["tag", "version", "image", "revision", "release", "value", "build", "chart"];
@@ -119,28 +119,41 @@ impl Checkout {
 
     /// Returns the places that may set a version, in order.
     pub(super) fn find(&mut self, version: &str) -> Result<Vec<VersionPlace>> {
+        Ok(self.find_all(&BTreeSet::from([version]))?.into_keys().collect())
+    }
+
+    /// Returns the places that may set one of several versions, each with its version.
+    pub(super) fn find_all<'v>(&mut self, versions: &BTreeSet<&'v str>) -> Result<BTreeMap<VersionPlace, &'v str>> {
         let is_searched = |path: &&String| {
             ENDINGS.iter().any(|ending| path.ends_with(ending)) || Path::new(path).extension().is_none()
         };
-        let mut places = Vec::new();
+        let mut places = BTreeMap::new();
         for path in self.paths.iter().filter(is_searched) {
             let Some(text) = self.read(path)? else { continue };
-            let offsets = find_version(&text, version);
-            if !offsets.is_empty() {
+            let count = places.len();
+            for &version in versions {
+                let offsets = find_version(&text, version).into_iter();
+                places.extend(offsets.map(|offset| (VersionPlace { path: path.clone(), offset }, version)));
+            }
+            if places.len() > count {
                 self.original.entry(path.clone()).or_insert(text);
             }
-            places.extend(offsets.into_iter().map(|offset| VersionPlace { path: path.clone(), offset }));
         }
         Ok(places)
     }
 
     /// Returns all edited files after replacing `old` in sorted places. `new` gets the index of the place.
     pub(super) fn with(&self, places: &[VersionPlace], old: &str, new: impl Fn(usize) -> String) -> Files {
+        self.with_all(&places.iter().enumerate().map(|(index, place)| (place.clone(), (old, new(index)))).collect())
+    }
+
+    /// Returns all edited files after replacing the old version in each place with the new one.
+    pub(super) fn with_all(&self, edits: &BTreeMap<VersionPlace, (&str, String)>) -> Files {
         let mut files = self.edited.clone();
-        for (index, VersionPlace { path, offset }) in places.iter().enumerate().rev() {
+        for (VersionPlace { path, offset }, (old, new)) in edits.iter().rev() {
             let text =
                 files.entry(path.clone()).or_insert_with(|| self.original.get(path).cloned().unwrap_or_default());
-            *text = replace_version(path, text, *offset, old, &new(index));
+            *text = replace_version(path, text, *offset, old, new);
         }
         files
     }

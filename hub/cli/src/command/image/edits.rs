@@ -53,7 +53,12 @@ pub(super) async fn edit_files(
     // Each further pass has fewer candidates.
     loop {
         let (mut promotions, mut refused) = (Vec::new(), Vec::new());
-        for it in &candidates {
+        let finished = trials.promote_together(&candidates).await;
+        for (position, it) in candidates.iter().enumerate() {
+            if finished.contains(&position) {
+                promotions.push(it.clone());
+                continue;
+            }
             let saved = trials.save();
             let Err(refusal) = edit(it, &candidates, trials).await else {
                 promotions.push(it.clone());

@@ -64,7 +64,7 @@ pub(crate) struct Promote {
 pub(super) async fn run(client: &Client, options: &Promote, output: &mut Output) -> Result<()> {
     let checkout = Checkout::open(&options.local)?;
     let mut files = local::changed_files(&options.local, options.base.as_deref())?;
-    // The hub accepts no such file, which is usually a tool that a CI job has downloaded.
+    // A larger file is usually a tool that a CI job has downloaded, and every trial would upload it.
     files.retain(|_, base64| base64.as_ref().is_none_or(|it| it.len() / 4 * 3 <= FILE_BYTES_MAX));
     let request = PlanRequest {
         repo_url: options.repo.clone().map_or_else(|| local::origin_url(&options.local), Ok)?,

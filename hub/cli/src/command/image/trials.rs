@@ -5,6 +5,7 @@
 
 mod digest_keys;
 mod inherited;
+mod together;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Keeps the trial plans of a large promotion below the hub's size limit for requests.
+//! Keeps the trial plans of a large promotion small, because the hub receives only a few large requests at a time.
 //!
 //! Invariant: a trial uploads every edited file that affects the Applications that are being promoted. The images of the
 //! Applications of the other files are known from earlier plans.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::image::{checkout::Files, selection::ApplicationImages};
 
-/// The total size of the edited files from which a trial omits some. It leaves most of the hub's limit, about 1.1 MB of
+/// The total size of the edited files from which a trial omits some. It leaves most of a small request, about 1.1 MB of
 /// files, to the trial's own edits.
 const UPLOADED_BYTES_MAX: usize = 256 << 10;
 
