@@ -5,6 +5,7 @@
 //! | `agent` | one light agent: the real protocol over QUIC, without a disk or a cluster |
 //! | `agent_pool` | a set of light agents and their statistics |
 //! | `benchmark` | the figures of one run, and their ratios to those of other binaries |
+//! | `breadth` | the growth of each operation's cost with its input |
 //! | `cost` | the CPU time and the counts of a change, without the idle part |
 //! | `fixture` | the hubs, the Git repository and the ApplicationSets |
 //! | `fleet` | the agents of a measurement: light, complete or separate processes |
@@ -17,6 +18,7 @@
 mod agent;
 mod agent_pool;
 pub mod benchmark;
+mod breadth;
 mod churn;
 pub mod cli;
 pub mod commit;

@@ -219,14 +219,13 @@ impl Process {
 
     /// Returns the CPU time used by the process and its exited children.
     pub fn cpu_time(&self) -> Result<Duration> {
-        /// Clock ticks per second (`USER_HZ`), which is the same on every Linux system.
-        const TICKS: u64 = 100;
         let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("failed to read the CPU time from /proc")?;
-        // The process name in parentheses may contain spaces. Fields 14 to 17 are utime to cstime.
-        let fields = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default().split_whitespace();
-        let ticks: u64 = fields.skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
-        Ok(Duration::from_millis(ticks * 1_000 / TICKS))
+        sum_cpu_times(&pid.to_string(), 14..=17)
+    }
+
+    /// Returns the CPU time used by the children of the current process that have exited and been reaped.
+    pub fn cpu_time_of_children() -> Result<Duration> {
+        sum_cpu_times("self", 16..=17)
     }
 
     /// Returns the last lines of the log.
@@ -349,6 +348,18 @@ while read -r verb pid; do
 done
 for pid in $pids; do kill -9 "$pid"; done
 "#;
+
+/// Returns the sum of some fields of `/proc/PROCESS/stat`. The fields 14 to 17 are utime, stime, cutime and cstime.
+fn sum_cpu_times(process: &str, numbers: std::ops::RangeInclusive<usize>) -> Result<Duration> {
+    /// Clock ticks per second (`USER_HZ`), which is the same on every Linux system.
+    const TICKS: u64 = 100;
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).context("failed to read the CPU time from /proc")?;
+    // The second field is the process name in parentheses, which may contain spaces.
+    let fields = (3..).zip(stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default().split_whitespace());
+    let ticks: u64 =
+        fields.filter(|(number, _)| numbers.contains(number)).filter_map(|(_, field)| field.parse::<u64>().ok()).sum();
+    Ok(Duration::from_millis(ticks * 1_000 / TICKS))
+}
 
 #[cfg(test)]
 mod tests {

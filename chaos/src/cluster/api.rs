@@ -184,8 +184,13 @@ impl Api {
     /// # Errors
     /// Fails unless the hub responds with success.
     pub async fn stream(&self, hub: usize, path: &str, within: Duration) -> Result<reqwest::Response> {
+        self.stream_as(hub, path, "*/*", within).await
+    }
+
+    /// Like [`Self::stream`], with an `Accept` header.
+    pub async fn stream_as(&self, hub: usize, path: &str, accept: &str, within: Duration) -> Result<reqwest::Response> {
         let address = self.access.inner.hubs.get(hub).with_context(|| format!("there is no hub {hub}"))?;
-        let request = self.client.get(format!("https://{address}{path}")).timeout(within);
+        let request = self.client.get(format!("https://{address}{path}")).header("Accept", accept).timeout(within);
         Ok(request.bearer_auth(&self.access.inner.token).send().await?.error_for_status()?)
     }
 

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, builder::RangedU64ValueParser};
 
 use super::{
     benchmark::{Benchmark, Figures},
+    breadth::{self, BreadthOptions},
     churn,
     commit::{self, CommitOptions},
     fleet::{AgentType, FleetOptions},
@@ -114,6 +115,12 @@ enum LoadCommand {
         #[arg(long, default_value_t = 60, value_parser = count_parser())]
         minutes: usize,
     },
+    /// Measure the CPU time and the peak memory of many operations at two sizes, of which one is ten times the other
+    #[command(after_help = examples(&[
+        ("Measure every operation", "load breadth"),
+        ("Measure the diffs at a fifth of their sizes", "load breadth --rows diff --scale 20"),
+    ]))]
+    Breadth(BreadthOptions),
     /// Measure the time for the API to show drift in all Applications of one cluster
     #[command(after_help = examples(&[("Measure with 500 Applications", "load reports --applications 500")]))]
     Reports {
@@ -164,7 +171,10 @@ async fn perform(arguments: &LoadArguments) -> Result<()> {
             print(String::new());
         }
     }
-    print(figures.table(arguments.baseline.is_some().then_some(&baseline)));
+    // The table of a single breadth run already has all its figures.
+    if arguments.rounds > 1 || arguments.baseline.is_some() || !matches!(arguments.command, LoadCommand::Breadth(_)) {
+        print(figures.table(arguments.baseline.is_some().then_some(&baseline)));
+    }
     Ok(())
 }
 
@@ -189,6 +199,7 @@ async fn measure(arguments: &LoadArguments, programs: Programs, print: &mut dyn 
         }
         LoadCommand::Soak { minutes } => Box::pin(soak::measure(hubs, agents, minutes, run)).await,
         LoadCommand::Churn { minutes } => Box::pin(churn::measure(hubs, minutes, run)).await,
+        LoadCommand::Breadth(options) => Box::pin(breadth::measure(hubs, &options, run)).await,
         LoadCommand::Reports { applications } => Box::pin(reports::measure(hubs, applications, run)).await,
     }?;
     Ok(benchmark.finish())

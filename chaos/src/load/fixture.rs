@@ -103,6 +103,11 @@ impl LoadFixture {
     /// Commits `text` as the file `load.yaml` of `directory`, and returns the commit ID.
     pub(super) fn commit_text(&self, directory: &str, text: &str) -> Result<String> {
         self.write(&format!("{directory}/load.yaml"), text)?;
+        self.commit_all()
+    }
+
+    /// Commits the written files, and returns the commit ID.
+    pub(super) fn commit_all(&self) -> Result<String> {
         let folder = &self.repository;
         git(folder, &["add", "."])?;
         // Git would pack thousands of new objects in the background, during the measurement.
@@ -154,7 +159,7 @@ impl LoadFixture {
     }
 }
 
-fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
+pub(super) fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
     let output = Command::new("git").current_dir(folder).args(arguments).output().context("failed to run git")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "`git {}` failed: {stderr}", arguments.join(" "));

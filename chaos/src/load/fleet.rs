@@ -53,7 +53,8 @@ impl Fleet {
             return Self::connect(AgentPool::enrol(fixture, options.agents).await?, options.agents, Pacing::Gradual)
                 .await;
         }
-        let starting = stream::iter(0..options.agents).map(|number| start_process(fixture, number, None, None));
+        let starting =
+            stream::iter(0..options.agents).map(|number| start_process(fixture, number, Priority::Idle, None, None));
         Ok(Self { processes: starting.buffered(CONCURRENT_ENROLMENTS).try_collect().await?, ..Self::default() })
     }
 
@@ -84,7 +85,10 @@ impl Fleet {
 
     /// Starts one agent process, on the cluster of `kubeconfig` or else on a simulated one.
     pub(super) async fn start_one(fixture: &LoadFixture, kubeconfig: Option<&Path>, heap: &HeapMeter) -> Result<Self> {
-        Ok(Self { processes: vec![start_process(fixture, 0, kubeconfig, Some(heap)).await?], ..Self::default() })
+        Ok(Self {
+            processes: vec![start_process(fixture, 0, Priority::Idle, kubeconfig, Some(heap)).await?],
+            ..Self::default()
+        })
     }
 
     /// Starts `count` enrolled light agents, and waits until all are connected.
@@ -97,17 +101,29 @@ impl Fleet {
     }
 }
 
-async fn start_process(
+/// The scheduling priority of an agent process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Priority {
+    Normal,
+    /// Real agents have their own machines. With equal priority, a thousand processes would leave the hubs no CPU time
+    /// for their Raft heartbeats.
+    Idle,
+}
+
+/// Starts an agent process, on the cluster of `kubeconfig` or else on a simulated one, and waits until it is connected.
+pub(super) async fn start_process(
     fixture: &LoadFixture,
     number: usize,
+    priority: Priority,
     kubeconfig: Option<&Path>,
     heap: Option<&HeapMeter>,
 ) -> Result<Process> {
     let (join, name, group) = (fixture.register(number).await?, cluster_name(number), &fixture.group);
-    // Real agents have their own machines. With equal priority, a thousand processes would leave the hubs no CPU time
-    // for their Raft heartbeats.
-    let mut command = Command::new("chrt");
-    command.args(["--idle", "0"]).arg(group.programs().path("windlass-agent")?);
+    let program = group.programs().path("windlass-agent")?;
+    let mut command = Command::new(if priority == Priority::Idle { Path::new("chrt") } else { &program });
+    if priority == Priority::Idle {
+        command.args(["--idle", "0"]).arg(&program);
+    }
     match kubeconfig {
         Some(file) => command.arg("--kubeconfig").arg(file).args(["--namespace", "default"]),
         None => command.args(["--cluster", "embedded"]),

@@ -19,7 +19,7 @@ use crate::{cluster::group::GroupOptions, host::wait_until};
 
 /// The additional pause between two requests that list the Rollouts.
 const BETWEEN_LISTS: Duration = Duration::from_millis(100);
-const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
+pub(super) const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 const POLICIES: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpolicies";
 
 /// Measures the rollouts of `commits` commits, from the webhook until the Rollout succeeds. Then commits an image that
