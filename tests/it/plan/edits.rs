@@ -185,16 +185,18 @@ fn an_application_that_cannot_be_edited_delays_no_other() -> Result<()> {
 }
 
 #[test]
-fn a_service_that_exceeds_a_limit_is_named_and_fails_the_command() -> Result<()> {
+fn a_service_whose_edit_cannot_be_rendered_is_named_and_fails_the_command() -> Result<()> {
     scenario(async {
         let fixture = Fixture::start(1).await?;
         let write = |step: &str, tag: &str| {
             fixture.write(&format!("web-{step}/web.yaml"), &deployment("web", &format!("web:{tag}.0")))?;
-            // The hub accepts either file in a plan, but not both.
-            ["one", "two"].iter().try_for_each(|name| {
-                let text = format!("{}\n# {}\n", deployment(name, &format!("api:{tag}.1")), "x".repeat(700_000));
-                fixture.repository.write(&format!("api-{step}/{name}.yaml"), &text)
-            })
+            let guard = r#"{{ if and .Values.locked (hasPrefix "2" .Values.tag) }}{{ fail "locked" }}{{ end }}"#;
+            let files = [
+                ("Chart.yaml", "{apiVersion: v2, name: api, version: 0.1.0}".to_owned()),
+                ("values.yaml", format!("tag: {tag}.1\nlocked: {}\n", step == "production")),
+                ("templates/api.yaml", format!("{guard}\n{}\n", deployment("api", "api:{{ .Values.tag }}"))),
+            ];
+            files.iter().try_for_each(|(name, text)| fixture.repository.write(&format!("api-{step}/{name}"), text))
         };
         ["staging", "production"].iter().try_for_each(|step| write(step, "1.0"))?;
         fixture.create_services(json!([fixture.source("{{name}}")]), &["web-", "api-"]).await?;
