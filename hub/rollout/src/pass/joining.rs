@@ -12,8 +12,8 @@ use windlass_model::ids::NamespacedName;
 
 use super::{JoinRequest, Pass};
 use crate::{
-    Input, Inputs, JoinRender, Member, MemberState, Outcome, QuarantineScope, Render, Rollout, RolloutId, Stage, Step,
-    Version, Write,
+    IdleReason, Input, Inputs, JoinRender, Member, MemberState, Outcome, QuarantineScope, Render, Rollout, RolloutId,
+    Stage, Step, Version, Write,
 };
 
 /// The inputs of a rollout that decide whether a new Application takes part in it.
@@ -77,6 +77,9 @@ impl Pass<'_> {
             let Some(step) = step_of(rollout, home).filter(is_relevant) else {
                 continue;
             };
+            if !is_aborted && self.has_passed_without_approval(id, rollout, step) {
+                continue;
+            }
             let version = match self.fleet.joined(id, application) {
                 Some(JoinRender::Done(version)) => version,
                 Some(JoinRender::Failed) if rollout.is_open() => continue,
@@ -123,6 +126,26 @@ impl Pass<'_> {
             }
         }
         Some(found)
+    }
+
+    /// Returns whether a step has passed without its approval because it had no Application, or had lost them. Unlike a step
+    /// that the change does not affect, it would have asked.
+    fn has_passed_without_approval(&self, id: RolloutId, rollout: &Rollout, step: usize) -> bool {
+        let Some(Step { name, rules, origin, .. }) = rollout.steps.get(step) else { return false };
+        if step >= rollout.step || !rules.approval || rollout.extension.approvers.contains_key(name) {
+            return false;
+        }
+        let has = |state: MemberState| {
+            self.scope.member_classes(id).any(|(class, _)| class.step == step && class.state == state)
+        };
+        // The steps of one `groupBy` share their origin. The record of a baseline has no members, and needed no approval.
+        let is_filled = |at: usize| {
+            self.scope.member_classes(id).any(|(class, _)| class.step == at)
+                || matches!(rollout.idle_reason(at), Some(IdleReason::Unaffected | IdleReason::Elsewhere))
+        };
+        let was_empty = rollout.name.is_some()
+            && !rollout.steps.iter().enumerate().any(|(at, other)| other.origin == *origin && is_filled(at));
+        (was_empty || has(MemberState::Gone)) && !has(MemberState::Verified)
     }
 
     /// Returns the record that keeps an aborted change from a new Application, as from those that it had not reached.

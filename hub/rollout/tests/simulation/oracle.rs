@@ -364,7 +364,16 @@ impl Oracle {
                     && after.members(other).all(|(_, it)| it.state != windlass_rollout::MemberState::Excluded)
             });
         let is_repeat = self.complete_at == Some(head) && !is_same_pass;
-        ensure!(!(is_calm && is_repeat), Rule::CatchUp, "R{} starts without a change", id.0);
+        // A cluster that joins a step needs the approval for which an earlier rollout had no reason to ask.
+        let is_unasked = |member: &windlass_rollout::Member| {
+            let mut earlier = after.rollouts().filter(|(other, _)| *other < id);
+            earlier.any(|(_, rollout)| {
+                let step = rollout.steps.get(member.step).filter(|_| member.step < rollout.step);
+                step.is_some_and(|it| it.rules.approval && !rollout.extension.approvers.contains_key(&it.name))
+            })
+        };
+        let asks_approval = after.members(id).any(|(_, member)| is_unasked(member));
+        ensure!(!(is_calm && is_repeat) || asks_approval, Rule::CatchUp, "R{} starts without a change", id.0);
         self.complete_at = (world.is_consistent() && after.recipe(id).is_some()).then_some(head);
         Ok(())
     }

@@ -3,6 +3,7 @@
 mod commands;
 mod evidence;
 mod failures;
+mod joining;
 mod neighbours;
 mod pipeline;
 mod removals;
