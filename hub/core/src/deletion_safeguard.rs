@@ -211,10 +211,8 @@ pub fn approval_reasons(
 pub fn pause(state: &State, set: &ObjectKey, changes: &[Withdrawal]) -> Option<String> {
     changes.iter().find(|change| change.body.is_some())?;
     let (name, gates) = state.pause_of(&Owner::from(set.clone()))?;
-    Some(format!(
-        "{} has paused its rollout: approved or not, nobody moves before `windlass rollout resume {name}`",
-        gates.paused_by
-    ))
+    let resume = windlass_formats::command!("windlass rollout resume {}", name);
+    Some(format!("{} has paused its rollout: approved or not, nobody moves before `{resume}`", gates.paused_by))
 }
 
 /// Returns the deployed Applications among `changes`. An Application without an assignment has no resources to lose,

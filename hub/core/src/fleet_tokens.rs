@@ -171,7 +171,8 @@ pub(crate) enum EnrolmentDecision {
 /// Returns the message for an agent whose request has not been approved yet.
 #[must_use]
 pub fn awaiting_approval(cluster: &str, key: &Digest) -> String {
-    format!("Cluster {cluster} awaits approval: run `windlass cluster approve {cluster} --key {}`", key.short())
+    let approve = windlass_formats::command!("windlass cluster approve {} --key {}", cluster, key.short());
+    format!("Cluster {cluster} awaits approval: run `{approve}`")
 }
 
 /// Returns the entry of a project among the removed names. No Cluster has a slash in its name.
@@ -243,8 +244,8 @@ impl State {
         self.check_name_is_free(cluster)?;
         if self.pending_clusters().any(|(_, request)| request.cluster == *cluster) {
             return Err(Rejection::Forbidden(format!(
-                "another agent has already requested Cluster {cluster}: choose another --cluster-name, or run \
-                 `windlass cluster reject {cluster}`"
+                "another agent has already requested Cluster {cluster}: choose another --cluster-name, or run `{}`",
+                windlass_formats::command!("windlass cluster reject {}", cluster)
             )));
         }
         let request = ClusterRequest {

@@ -14,8 +14,8 @@ const PROGRAMS: &str = concat!(
     r"\{(program|binary|kubectl|windlass)\}",
 );
 
-/// `State::apply` stores text of this crate, so it cannot change. Its values are validated names and IDs.
-const FROZEN: &str = "hub/core";
+/// The replay of old logs, which must store the same bytes. The leader translates this text before a user sees it.
+const FROZEN: &str = "hub/core/src/legacy";
 
 /// The patterns that recognize and translate that text.
 const TRANSLATIONS: &str = "hub/decide/src/status/wording";

@@ -197,23 +197,23 @@ impl State {
             (target.is_some() && it.sync == SyncStatus::Unknown)
                 || (target != released && it.health == HealthStatus::Unknown)
         };
+        let get = windlass_formats::command!("windlass app get {}", name);
         match receipt {
             Some(receipt) if is_unreadable(receipt) => Some(format!(
                 "the site cannot compare {name} with its manifests, for example because it cannot decrypt them; run \
-                 `windlass app get {name}` for details"
+                 `{get}` for details"
             )),
             Some(receipt) if is_withdrawn => {
                 let is_done = receipt.operation.as_ref().is_some_and(|it| it.phase == OperationPhase::Succeeded);
-                (!is_done || receipt.applied == released).then(|| {
-                    format!("the site has not completed the rollback of {name}; run `windlass app get {name}`")
-                })
+                (!is_done || receipt.applied == released)
+                    .then(|| format!("the site has not completed the rollback of {name}; run `{get}`"))
             }
             Some(receipt) if receipt.applied == released => {
                 self.is_awaited_by_rollout(name).then(|| format!("a rollout waits for a report that verifies {name}"))
             }
-            Some(receipt) if has_sync_failed(receipt, released) => Some(format!(
-                "the sync of {name} failed or was rolled back at the site; run `windlass app get {name}` for details"
-            )),
+            Some(receipt) if has_sync_failed(receipt, released) => {
+                Some(format!("the sync of {name} failed or was rolled back at the site; run `{get}` for details"))
+            }
             Some(_) if record.policy.automated.is_none() => Some(format!(
                 "{name} has no automated sync, and does not run its released revision; sync it at the hub or at the site"
             )),

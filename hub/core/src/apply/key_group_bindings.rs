@@ -78,8 +78,9 @@ impl Transaction {
             if is_newer || has_left(&self.state, uid, &group) {
                 return Err(Rejection::Forbidden(format!(
                     "cluster {name} may not get keys of key group {group}, because it was removed or is unconfirmed: run \
-                     `windlass key-group remove {group} {name}`, or `windlass key-group add {group} {name}` with a CLI of \
-                     the hub's Windlass version"
+                     `{}`, or `{}` with a CLI of the hub's Windlass version",
+                    windlass_formats::command!("windlass key-group remove {} {}", group, name),
+                    windlass_formats::command!("windlass key-group add {} {}", group, name)
                 )));
             }
         }

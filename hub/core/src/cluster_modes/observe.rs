@@ -38,10 +38,10 @@ impl<'a> ObservedCluster<'a> {
     /// Returns a message that explains the mode and how to leave it.
     #[must_use]
     pub fn message(&self) -> String {
-        let name = self.name;
+        let (name, cutover) = (self.name, windlass_formats::command!("windlass migrate cutover {}", self.name));
         format!(
-            "cluster {name} is in observe mode: its resources are compared, but never changed. Run `windlass migrate cutover \
-             {name}` to let Windlass manage them"
+            "cluster {name} is in observe mode: its resources are compared, but never changed. Run `{cutover}` \
+             to let Windlass manage them"
         )
     }
 }

@@ -236,7 +236,9 @@ impl<'a> Dependant<'a> {
                 format!("has not received the required revision{from}")
             }
             DependencyProgress::RolledBack => "was rolled back or stopped before the required revision".to_owned(),
-            DependencyProgress::AwaitsManualSync => format!("needs a manual sync: run `windlass app sync {name}`"),
+            DependencyProgress::AwaitsManualSync => {
+                format!("needs a manual sync: run `{}`", windlass_formats::command!("windlass app sync {}", name))
+            }
             DependencyProgress::SyncFailed => "failed to sync".to_owned(),
             DependencyProgress::Unsynced => "is not synced".to_owned(),
             DependencyProgress::Unhealthy(health) => format!("is {health}"),

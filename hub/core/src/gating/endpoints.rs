@@ -1,6 +1,7 @@
 //! Limits the endpoints that a project's own RolloutPolicies query. A check shows its result, so on a shared cluster it
 //! can reveal the metrics of other tenants.
 
+use windlass_formats::command;
 use windlass_formats::glob::{self, Dialect};
 use windlass_model::{
     ids::NamespacedName,
@@ -32,17 +33,14 @@ pub(super) fn check(
         .find(|check| !allowed.iter().any(|pattern| glob::matches(pattern, &check.endpoint, Dialect::Text)));
     let Some(denied) = denied.filter(|_| !is_of_administrator(state, name)) else { return Ok(()) };
     allowed.push(denied.endpoint.clone());
-    let command = format!(
-        "kubectl annotate appproject {project} -n {} --overwrite '{CHECK_ENDPOINTS_ANNOTATION}={}'",
-        state.control_namespace(),
-        allowed.join(",").replace('\'', "")
-    );
+    let (namespace, list) = (state.control_namespace(), format!("{CHECK_ENDPOINTS_ANNOTATION}={}", allowed.join(",")));
+    let command = command!("kubectl annotate appproject {} -n {} --overwrite {}", project, namespace, list);
     let why = format!(
         "RolloutPolicy {name}: the check {} queries the endpoint {}, which project {project} does not list in \
          {CHECK_ENDPOINTS_ANNOTATION}",
         denied.name, denied.endpoint
     );
-    Err(Wait::new(why).or(command, "allows the endpoint, if an administrator runs it"))
+    Err(Wait::new(why).or(command.to_string(), "allows the endpoint, if an administrator runs it"))
 }
 
 /// Returns whether a RolloutPolicy is in the control namespace, and no untrusted parent manages it.

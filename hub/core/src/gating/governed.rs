@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{command, json};
 use windlass_model::{
     ids::NamespacedName,
     resource::{FieldError, Kind, ROLLOUT_POLICY_ANNOTATION},
@@ -188,8 +188,8 @@ fn policy_of(
         }
         let ObjectKey { kind, name: NamespacedName { namespace, name: object } } = place;
         let kind = kind.info().singular;
-        let undo = format!("kubectl annotate {kind} {object} -n {namespace} {ROLLOUT_POLICY_ANNOTATION}-");
-        return Err(Wait::new(missing(name)).or(undo, "releases it to everybody at once"));
+        let undo = command!("kubectl annotate {} {} -n {} {}-", kind, object, namespace, ROLLOUT_POLICY_ANNOTATION);
+        return Err(Wait::new(missing(name)).or(undo.to_string(), "releases it to everybody at once"));
     };
     let value = record.value();
     let spec = value.get("spec").unwrap_or(&Value::Null);
@@ -217,6 +217,6 @@ fn missing(name: &NamespacedName) -> String {
 
 /// Returns a blocking reason whose suggested fix is to edit the given object.
 fn blocked_until_edited(why: String, ObjectKey { kind, name }: &ObjectKey) -> Wait {
-    let NamespacedName { namespace, name } = name;
-    Wait::new(why).or(format!("kubectl edit {} {name} -n {namespace}", kind.info().singular), "mends it")
+    let edit = command!("kubectl edit {} {} -n {}", kind.info().singular, name.name, name.namespace);
+    Wait::new(why).or(edit.to_string(), "mends it")
 }

@@ -239,8 +239,8 @@ impl State {
     pub fn freeze_message(&self, application: &NamespacedName) -> String {
         let named = self.freezes_of(application).take(NAMED_MAX).map(|(id, freeze)| (id.as_str(), freeze.summary()));
         let (ids, summaries): (Vec<&str>, Vec<String>) = named.unzip();
-        let (ids, summaries) = (ids.join(" "), summaries.join(" and "));
-        format!("the Application was frozen {summaries}; `windlass unfreeze {ids}` ends the freeze")
+        let (end, summaries) = (windlass_formats::command!("windlass unfreeze").operands(ids), summaries.join(" and "));
+        format!("the Application was frozen {summaries}; `{end}` ends the freeze")
     }
 
     /// Returns the IDs of the freezes that an Application with this UID, labels and project joins on a cluster.

@@ -134,9 +134,9 @@ impl Transaction {
             return Err(Rejection::Forbidden(format!("the group has {count} hubs, the limit is {HUBS_MAX}")));
         }
         if let Some((node, _)) = self.state.hubs().find(|(_, hub)| hub.address == announced.address) {
-            let address = &announced.address;
+            let (address, remove) = (&announced.address, windlass_formats::command!("windlass hub remove {}", node));
             return Err(Rejection::Precondition(format!(
-                "{address} is the peer address of node {node}: remove that node first (`windlass hub remove {node}`), or advertise another address"
+                "{address} is the peer address of node {node}: remove that node first (`{remove}`), or advertise another address"
             )));
         }
         // The first hub registers itself by its announcement. Until then, its node ID must not be given to another hub.

@@ -360,13 +360,11 @@ impl Transaction {
             .ledger()
             .find(&key.name)
             .filter(|_| key.kind == Kind::Rollout && self.subject.starts_with("user:"));
-        match found.and_then(|(_, scope, id)| scope.rollout(id)).filter(|rollout| !rollout.is_finished()) {
-            Some(_) => Err(Rejection::Forbidden(format!(
-                "rollout {0} has not finished: wait for it, or run `windlass rollout abort {0}`",
-                key.name
-            ))),
-            None => Ok(()),
+        if found.and_then(|(_, scope, id)| scope.rollout(id)).is_none_or(|rollout| rollout.is_finished()) {
+            return Ok(());
         }
+        let abort = windlass_formats::command!("windlass rollout abort {}", key.name);
+        Err(Rejection::Forbidden(format!("rollout {} has not finished: wait for it, or run `{abort}`", key.name)))
     }
 
     /// Records the facts of a status report that the next report would overwrite.
