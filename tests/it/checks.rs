@@ -1,13 +1,15 @@
 //! Tests rollout checks against a fake Prometheus: a value within the limits lets the rollout continue, and one outside
 //! them rolls it back.
 
+mod thanos;
+
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use anyhow::{Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,
@@ -16,9 +18,9 @@ use windlass_agent::checks::EndpointConfig;
 use windlass_decide::rollouts::RolloutView;
 use windlass_formats::json;
 use windlass_model::resource::Kind;
-use windlass_tests::{GitServer, WAIT_DEADLINE, scenario, wait_until};
+use windlass_tests::{GitRepo, GitServer, WAIT_DEADLINE, scenario, wait_until};
 
-use crate::embedded::InProcessFleet;
+use crate::embedded::{InProcessAgent, InProcessFleet};
 
 /// Starts a fake Prometheus that responds to every query with the current `value`. Returns its URL.
 pub(crate) async fn prometheus(value: Arc<Mutex<&'static str>>) -> Result<String> {
@@ -39,24 +41,31 @@ pub(crate) async fn prometheus(value: Arc<Mutex<&'static str>>) -> Result<String
     Ok(url)
 }
 
-#[test]
-fn a_check_value_outside_its_limits_rolls_a_commit_back() -> Result<()> {
-    scenario(async {
-        let value = Arc::new(Mutex::new("0"));
-        let url = prometheus(Arc::clone(&value)).await?;
+/// Two clusters, of which the first is the canary of a step with one check.
+struct CheckedFleet {
+    fleet: InProcessFleet,
+    agents: [InProcessAgent; 2],
+    repository: GitRepo,
+    _git: GitServer,
+}
+
+fn commit(repository: &GitRepo, content: &str) -> Result<()> {
+    let data = json!({"content": content});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "web"}, "data": data});
+    repository.write("web/web.yaml", &map.to_string())?;
+    repository.commit_and_push(content).map(drop)
+}
+
+impl CheckedFleet {
+    /// Starts the rollout of the content `one`, which must pass the check too.
+    async fn start(url: String, check: Value) -> Result<Self> {
         let mut fleet = InProcessFleet::start(Duration::from_millis(200)).await?;
         fleet.endpoints.insert("prometheus".to_owned(), EndpointConfig { url, ..EndpointConfig::default() });
         let agents = [fleet.join(1, "east", "https://east").await?, fleet.join(2, "west", "https://west").await?];
         let git = GitServer::temporary().await?;
         let repository = git.create("shop")?;
-        let commit = |content: &str| {
-            let data = json!({"content": content});
-            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "web"}, "data": data});
-            repository.write("web/web.yaml", &map.to_string())?;
-            repository.commit_and_push(content).map(drop)
-        };
-        commit("one")?;
-        let checks = json!([{"name": "error-rate", "query": "errors / requests", "max": 0.01}]);
+        commit(&repository, "one")?;
+        let checks = json!([check]);
         let policy = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "careful"},
             "spec": {"minReady": "0s", "steps": [{"name": "canary", "take": 1, "checks": checks}, {"name": "fleet"}]},
@@ -76,28 +85,47 @@ fn a_check_value_outside_its_limits_rolls_a_commit_back() -> Result<()> {
             },
         });
         fleet.create(Kind::ApplicationSet, &set).await?;
-        let runs = async |expected: [&str; 2]| {
-            wait_until(WAIT_DEADLINE, format!("{expected:?}"), async || {
-                let content = |agent: &crate::embedded::InProcessAgent| {
-                    let map = agent.config_map("shop", "web").unwrap_or_default();
-                    json::text(&map, &["data", "content"]).to_owned()
-                };
-                let found = agents.each_ref().map(content);
-                ensure!(found == expected, "{found:?}");
-                Ok(Some(()))
-            })
-            .await
-        };
-        runs(["one", "one"]).await?;
+        Ok(Self { fleet, agents, repository, _git: git })
+    }
+
+    async fn runs(&self, expected: [&str; 2]) -> Result<()> {
+        wait_until(WAIT_DEADLINE, format!("{expected:?}"), async || {
+            let content = |agent: &InProcessAgent| {
+                let map = agent.config_map("shop", "web").unwrap_or_default();
+                json::text(&map, &["data", "content"]).to_owned()
+            };
+            let found = self.agents.each_ref().map(content);
+            ensure!(found == expected, "{found:?}");
+            Ok(Some(()))
+        })
+        .await
+    }
+
+    /// Waits until the message of one rollout has all these facts.
+    async fn explains(&self, facts: &[&str]) -> Result<()> {
+        wait_until(WAIT_DEADLINE, format!("a message with {facts:?}"), async || {
+            let state = self.fleet.node.replica.state();
+            let reasons: Vec<String> = RolloutView::all(&state).map(|view| view.message().why).collect();
+            ensure!(reasons.iter().any(|reason| facts.iter().all(|fact| reason.contains(fact))), "{reasons:?}");
+            Ok(Some(()))
+        })
+        .await
+    }
+}
+
+#[test]
+fn a_check_value_outside_its_limits_rolls_a_commit_back() -> Result<()> {
+    scenario(async {
+        let value = Arc::new(Mutex::new("0"));
+        let check = json!({"name": "error-rate", "query": "errors / requests", "max": 0.01});
+        let shop = CheckedFleet::start(prometheus(Arc::clone(&value)).await?, check).await?;
+        shop.runs(["one", "one"]).await?;
         *value.lock().unwrap() = "0.5";
-        commit("two")?;
-        runs(["two", "one"]).await?;
-        runs(["one", "one"]).await?;
-        let state = fleet.node.replica.state();
-        let reasons: Vec<String> = RolloutView::all(&state).map(|view| view.message().why).collect();
-        let facts = ["canary", "argocd/east", "error-rate", "0.5", "0.01"];
-        ensure!(reasons.iter().any(|reason| facts.iter().all(|fact| reason.contains(fact))), "{reasons:?}");
-        fleet.stop().await;
+        commit(&shop.repository, "two")?;
+        shop.runs(["two", "one"]).await?;
+        shop.runs(["one", "one"]).await?;
+        shop.explains(&["canary", "argocd/east", "error-rate", "0.5", "0.01"]).await?;
+        shop.fleet.stop().await;
         Ok(())
     })
 }
