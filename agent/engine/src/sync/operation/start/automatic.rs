@@ -252,6 +252,9 @@ impl Decider<'_> {
         let point = self.record.edit();
         if self.inputs.assignment.policy.automated.is_some() {
             point.attempt = Some(self.inputs.attempt(&released, true));
+        } else {
+            // The cluster has left the bundle of that attempt, so a return to it needs a sync again.
+            point.attempt.take_if(|attempt| attempt.digest != released.digest);
         }
         (point.applied, point.placement_change) = (Some(released), None);
     }
