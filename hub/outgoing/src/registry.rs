@@ -101,20 +101,16 @@ impl Registry {
         request.header(header::ACCEPT, MEDIA_TYPES.join(", "))
     }
 
-    /// Checks that the registry is reachable and accepts the credentials. Without credentials, it is enough that the
-    /// registry has a token service, which may issue anonymous tokens only for its public repositories.
+    /// Checks that the registry is reachable and accepts the credentials. Without credentials, a refusal passes, because a
+    /// registry may serve its public repositories anyway.
     ///
     /// # Errors
     /// Fails like [`Self::fetch`].
     pub async fn check(&mut self) -> Result<(), Failure> {
-        let request = Request::get(self.base.clone()).time(self.time);
-        let Err(failure) = self.fetch("", request.clone()).await else { return Ok(()) };
-        if failure.kind != FailureKind::Refused || (self.find_login)().await?.is_some() {
-            return Err(failure);
+        match self.fetch("", Request::get(self.base.clone())).await {
+            Err(failure) if failure.kind == FailureKind::Refused && (self.find_login)().await?.is_none() => Ok(()),
+            result => result.map(drop),
         }
-        let response = Box::pin(self.client.send(request)).await?;
-        let is_own = response.url().origin() == self.base.origin();
-        if is_own && bearer_challenge(&response).is_some() { Ok(()) } else { Err(failure) }
     }
 
     /// Sends a request, and returns the response if it is successful.

@@ -305,17 +305,17 @@ async fn a_push_gets_a_wider_token_even_without_a_new_challenge() {
 }
 
 #[tokio::test]
-async fn a_registry_that_refuses_anonymous_tokens_for_its_root_passes_the_check() {
+async fn a_registry_that_refuses_anonymous_requests_for_its_root_passes_the_check() {
     let tokens = Server::start(|_| serve(403, &[], "")).await;
     let challenge = format!("Bearer realm=\"{}\",scope=\"repository:user/image:pull\"", tokens.url);
     let public = Server::start(move |_| serve(401, &[("www-authenticate", challenge.as_str())], "")).await;
-    let private = Server::start(|_| serve(401, &[("www-authenticate", "Basic realm=\"r\"")], "")).await;
+    let basic = Server::start(|_| serve(401, &[("www-authenticate", "Basic realm=\"r\"")], "")).await;
     let anonymous = |server: &Server| {
         let no_login: FindLogin = Box::new(|| Box::pin(ready(Ok(None))));
         Registry::new(tenant(), &server.url, no_login, TimeLimit::Total(Duration::from_secs(20)))
     };
     assert_eq!(anonymous(&public).check().await, Ok(()));
-    assert_eq!(anonymous(&private).check().await.unwrap_err().kind, Refused);
+    assert_eq!(anonymous(&basic).check().await, Ok(()));
     assert_eq!(registry(&public.url).check().await.unwrap_err().kind, Refused, "the password is wrong");
 }
 

@@ -379,6 +379,7 @@ fn charts(field: &dyn Fn(&str) -> String) -> Option<Chart> {
         is_plain: is("insecureOCIForceHttp"),
         passes_credentials: is("passCredentials"),
         is_below_url: false,
+        has_oci_type: kind == "oci",
         tls,
     })
 }

@@ -69,6 +69,12 @@ impl<'a> Registry<'a> {
         self.api.check().await.map_err(|failure| self.error(&failure))
     }
 
+    /// Checks that the repository exists and that its tags can be listed.
+    pub(super) async fn check_tags(&mut self) -> Result<(), SourceError> {
+        let request = self.api.request(Method::GET, &self.name, "tags/list");
+        self.api.fetch(&self.name, request).await.map(drop).map_err(|failure| self.error(&failure))
+    }
+
     /// Returns all tags as versions. Tags cannot contain `+`, so each `_` is converted back to `+`.
     pub(super) async fn versions(&mut self) -> Result<Vec<String>, SourceError> {
         let config = self.transfer.config;

@@ -67,7 +67,15 @@ impl ChartClient<'_> {
 
     pub(super) async fn check_registry(&self) -> Result<(), SourceError> {
         let _permits = self.backend.permits(self.remote).await;
-        self.registry(self.base_url.clone()).check().await
+        let mut registry = self.registry(self.base_url.clone());
+        let names_repository =
+            self.chart.has_oci_type && self.chart.is_artifact() && !self.base_url.path().trim_matches('/').is_empty();
+        // The root of a registry does not show whether anonymous clients can read a repository.
+        if names_repository && self.credentials.is_none() {
+            registry.check_tags().await
+        } else {
+            registry.check().await
+        }
     }
 
     pub(super) async fn find_in_registry(

@@ -40,6 +40,8 @@ pub struct Chart {
     /// Whether the chart is always at `URL/name` in a registry, as a dependency is. Otherwise, an `oci://` URL may also
     /// be the chart's full address.
     pub is_below_url: bool,
+    /// Whether the repository has `type: oci`. Its URL then names one repository in the registry, not a prefix of several.
+    pub has_oci_type: bool,
     pub tls: TlsOptions,
 }
 

@@ -53,6 +53,11 @@ fn registry(state: &Registry, request: &Request) -> Response {
             _ => StatusCode::UNAUTHORIZED.into_response(),
         };
     }
+    match path {
+        "/v2/public/web/tags/list" => return json!({"tags": []}).to_string().into_response(),
+        "/v2/public/misspelt/tags/list" => return StatusCode::NOT_FOUND.into_response(),
+        _ => {}
+    }
     if authorization != Some("Bearer opened") {
         let challenge =
             format!("Bearer realm=\"http://{own}/token\",service=\"registry\",scope=\"repository:team/web:pull\"");
@@ -105,4 +110,16 @@ async fn the_registry_token_is_not_sent_to_other_servers() {
     assert_eq!(*state.leaked.lock().unwrap(), 0);
     let other = sources.resolve(&repository, "1.0.0").await.unwrap_err();
     assert!(other.to_string().contains("is not a Helm chart"), "{other}");
+}
+
+#[tokio::test]
+async fn an_anonymous_check_lists_tags_only_for_the_type_oci() {
+    let (state, (_dir, sources)) = (serve().await, start());
+    for (path, has_oci_type, passes) in
+        [("public/web", true, true), ("public/misspelt", true, false), ("team/web", true, false), ("team", false, true)]
+    {
+        let chart = Chart { is_oci: true, is_plain: true, has_oci_type, ..Chart::default() };
+        let repository = Repository::new(format!("oci://{}/{path}", state.addresses[0])).with_chart(chart);
+        assert_eq!(sources.check(&repository).await.is_ok(), passes, "{path}");
+    }
 }
