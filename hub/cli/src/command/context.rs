@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use clap::Args;
 use serde_json::{Value, json};
 use windlass_formats::json;
 
 use crate::{
     args::Global,
-    client::SessionFile,
+    client::{Client, SessionFile},
     failure::Failure,
     kubeconfig::{self, Files},
     output::{Document, ListFormat, Output, Table},
@@ -56,6 +57,9 @@ pub(crate) async fn run(global: &Global, options: &Context, output: &mut Output)
                 }
                 if let Some(session) = kubeconfig::user(&config, &name).and_then(SessionFile::of) {
                     abandon(&session, global, output).await?;
+                }
+                if has_id_token(&config, &name) {
+                    abandon_id_token(&config, &name, global, output).await;
                 }
                 kubeconfig::remove(&mut config, &name);
                 kubeconfig::write(&target, &config)?;
@@ -123,9 +127,13 @@ pub(crate) async fn logout(global: &Global, options: &Logout, output: &mut Outpu
                 .context("cannot end the session on the hub (pass --yes to remove the local credentials anyway)")?;
             session.delete_file()?;
         }
+        None if has_id_token(&config, &name) && options.yes => abandon_id_token(&config, &name, global, output).await,
+        None if has_id_token(&config, &name) => revoke_id_token(&config, &name, global)
+            .await
+            .context("cannot revoke the ID token on the hub (pass --yes to remove the local credentials anyway)")?,
         None if kubeconfig::user(&config, &name).is_some_and(|user| user.get("token").is_some()) => output.print_message(
             "Warning: the token is removed from the kubeconfig, but it is not revoked. Delete an account's token with \
-             `windlass account delete-token`; an ID token stays valid until it expires.",
+             `windlass account delete-token`.",
         ),
         None => {}
     }
@@ -144,6 +152,34 @@ pub(super) async fn abandon(session: &SessionFile, global: &Global, output: &mut
         ));
     }
     session.delete_file()
+}
+
+/// Returns whether a context's token is a JWT of an identity provider. The hub signs its own tokens with HS256, and other
+/// users may share those.
+fn has_id_token(config: &Value, name: &str) -> bool {
+    let token = kubeconfig::user(config, name).map(|user| json::text(user, &["token"])).unwrap_or_default();
+    let header = token.split_once('.').and_then(|(header, _)| URL_SAFE_NO_PAD.decode(header).ok());
+    let header: Value = serde_json::from_slice(&header.unwrap_or_default()).unwrap_or_default();
+    !matches!(json::text(&header, &["alg"]), "" | "HS256")
+}
+
+/// Signs out with the token of a context, at that context's hub.
+async fn revoke_id_token(config: &Value, name: &str, global: &Global) -> Result<()> {
+    let context = kubeconfig::entry(config, "contexts", name).unwrap_or(&Value::Null);
+    let cluster = kubeconfig::entry(config, "clusters", json::text(context, &["cluster"])).unwrap_or(&Value::Null);
+    let (user, others) = (kubeconfig::user(config, name).unwrap_or(&Value::Null), kubeconfig::hubs(context));
+    let client = Client::from_kubeconfig_entries(cluster, user, &others, global.request_timeout).await?;
+    client.delete("/auth/session", &json!({})).await?;
+    Ok(())
+}
+
+/// Like [`revoke_id_token`], but only warns if that fails.
+async fn abandon_id_token(config: &Value, name: &str, global: &Global, output: &mut Output) {
+    if let Err(error) = revoke_id_token(config, name, global).await {
+        output.print_message(format!(
+            "Warning: cannot revoke the ID token on the hub, so it stays valid until it expires: {error:#}"
+        ));
+    }
 }
 
 /// Returns whether a context's credentials may be deleted. Prompts first if they may be the only copy, such as the

@@ -402,6 +402,29 @@ async fn deleting_the_only_copy_of_a_token_needs_confirmation() {
 }
 
 #[tokio::test]
+async fn logout_revokes_only_an_id_token() {
+    // The headers of the JWTs name the algorithms RS256 and HS256.
+    for (token, is_revoked) in
+        [("eyJhbGciOiJSUzI1NiJ9.e30.c2ln", true), ("eyJhbGciOiJIUzI1NiJ9.e30.c2ln", false), (TOKEN, false)]
+    {
+        let (hub, folder) = (hub().await, tempfile::tempdir().unwrap());
+        let file = folder.path().join("config");
+        let written = json!({
+            "clusters": [{"name": "a", "cluster": {"server": hub.url}}],
+            "users": [{"name": "a", "user": {"token": token}}],
+            "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        });
+        std::fs::write(&file, written.to_string()).unwrap();
+        let words =
+            ["windlass", "logout", "a", "--yes", &format!("--kubeconfig={}", file.display())].map(str::to_owned);
+        let ended = run_words(words.to_vec()).await;
+        assert_eq!((ended.code, ended.stderr.contains("is not revoked")), (0, !is_revoked), "{ended:?}");
+        assert_eq!(hub.writes().contains(&"DELETE /auth/session".to_owned()), is_revoked);
+        assert!(!std::fs::read_to_string(&file).unwrap().contains(token));
+    }
+}
+
+#[tokio::test]
 async fn a_cluster_is_listed_as_argo_lists_it_and_changed() {
     let hub = hub().await;
     good(&hub, "cluster add eu-1 --label region=eu --label old=1 --server-url https://eu:6443").await;
