@@ -10,6 +10,7 @@ mod changes;
 mod custom_actions;
 mod dependents;
 mod events;
+mod inference;
 mod listings;
 mod live;
 mod logs;
@@ -250,7 +251,7 @@ impl RequestHandler {
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
             AskRequest::Tree { of } => {
-                let mut records = self.tree(&self.readable_part(view).await?).await?;
+                let mut records = self.tree(view).await?;
                 let command = |application, uid, reply| Command::Orphans { application, uid, reply };
                 let orphans = self.query_executor(&of, command).await?;
                 records.extend(orphans.into_iter().map(Box::new).map(TreeRecord::Node));

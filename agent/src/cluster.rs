@@ -13,7 +13,7 @@ mod watched;
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
-pub use dependent::{Dependent, OwnerReference};
+pub use dependent::{Dependent, OwnerAnnotations, OwnerReference};
 pub use discovery::Discovery;
 pub use embedded::EmbeddedCluster;
 pub use exec::{ExecOutput, ExecRequest, ExecSession};

@@ -13,13 +13,15 @@ use std::{
 use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 use windlass_engine::Packed;
+use windlass_interpreter::Scripts;
 use windlass_model::{kinds::is_custom_group, manifest::Scope};
-use windlass_protocol::ask::{AskError, AskFailure, FIRST_RESPONSE_SECONDS, TreeOwner, UnlistedKind};
+use windlass_protocol::ask::{AskError, AskFailure, FIRST_RESPONSE_SECONDS, UnlistedKind};
 
 use super::{
     RequestHandler, failure,
+    inference::{CLAIM, OwnerHint},
     listings::{ListResult, unfinished},
-    ownership::{Collection, Descendant, Listings, descendants},
+    ownership::{Collection, Descendant, Listings, Parent, descendants},
 };
 use crate::cluster::{Dependent, Discovery, ResourceType, Rights};
 
@@ -61,6 +63,9 @@ pub(super) enum SearchGoal<'a> {
 pub(super) struct Dependents {
     /// The descendants, each after its owner.
     pub(super) found: Vec<Descendant>,
+    /// The objects among which the descendants were found.
+    pub(super) listings: Listings,
+    /// The kinds that could not be listed. Those that most likely hide descendants come first.
     pub(super) unlisted: Vec<UnlistedKind>,
 }
 
@@ -68,7 +73,8 @@ pub(super) struct Dependents {
 struct DependentSearch<'a> {
     handler: &'a RequestHandler,
     discovery: &'a Discovery,
-    roots: &'a [TreeOwner],
+    roots: &'a [Parent],
+    scripts: Scripts,
     goal: SearchGoal<'a>,
     deadline: Instant,
     /// The collections that this request has read. One that failed is empty.
@@ -80,11 +86,12 @@ struct DependentSearch<'a> {
 
 impl RequestHandler {
     /// Returns the descendants of `roots` that the project permits, and that its service account may list.
-    pub(super) async fn dependents(&self, roots: &[TreeOwner], goal: SearchGoal<'_>) -> Result<Dependents, AskError> {
+    pub(super) async fn dependents(&self, roots: &[Parent], goal: SearchGoal<'_>) -> Result<Dependents, AskError> {
         let deadline = Instant::now() + SEARCH_TIME;
         let discovery = self.discovery().await?;
         let (current, unlisted, rights) = (Listings::new(), BTreeMap::new(), BTreeMap::new());
-        DependentSearch { handler: self, discovery: &discovery, roots, goal, deadline, current, unlisted, rights }
+        let (discovery, scripts) = (&*discovery, self.shared.scripts());
+        DependentSearch { handler: self, discovery, roots, scripts, goal, deadline, current, unlisted, rights }
             .run()
             .await
     }
@@ -110,6 +117,11 @@ impl DependentSearch<'_> {
             let room = if follows_owners { reads_max.saturating_sub(self.current.len()) } else { 0 };
             wanted = self.unread_owners().into_iter().take(room).collect();
         }
+        if is_tree {
+            let room = reads_max.saturating_sub(self.current.len());
+            self.read(self.unread_claims().into_iter().take(room).collect()).await?;
+        }
+        let unlisted = self.unlisted_by_relevance();
         let mut earlier: BTreeMap<Collection, Vec<Dependent>> = BTreeMap::new();
         for descendant in surveyed {
             earlier.entry(descendant.collection()).or_default().push(descendant.dependent);
@@ -117,13 +129,23 @@ impl DependentSearch<'_> {
         for (collection, dependents) in earlier {
             self.current.entry(collection).or_insert_with(|| dependents.into());
         }
-        let unlisted = self.unlisted.into_iter().map(|(resource, error)| UnlistedKind {
-            group: resource.group,
-            kind: resource.kind,
+        Ok(Dependents { found: descendants(self.roots, &self.current, permitted), listings: self.current, unlisted })
+    }
+
+    /// Returns the kinds that could not be listed: those that other objects name as owners, then those that this request has
+    /// tried to read, and then those of the survey.
+    fn unlisted_by_relevance(&self) -> Vec<UnlistedKind> {
+        let owners: BTreeSet<_> = self.owner_kinds().into_iter().map(|(group, kind, _)| (group, kind)).collect();
+        let read: BTreeSet<_> = self.current.keys().map(|collection| name_of(&collection.resource)).collect();
+        let mut unlisted: Vec<_> = self.unlisted.iter().collect();
+        unlisted.sort_by_key(|(resource, _)| [&owners, &read].map(|kinds| !kinds.contains(&name_of(resource))));
+        let describe = |(resource, error): (&ResourceType, &AskError)| UnlistedKind {
+            group: resource.group.clone(),
+            kind: resource.kind.clone(),
             forbidden: error.reason == AskFailure::Forbidden,
-            message: error.message,
-        });
-        Ok(Dependents { found: descendants(self.roots, &self.current, permitted), unlisted: unlisted.collect() })
+            message: error.message.clone(),
+        };
+        unlisted.into_iter().map(describe).collect()
     }
 
     fn has_cluster_scoped_root(&self) -> bool {
@@ -132,18 +154,19 @@ impl DependentSearch<'_> {
 
     fn may_list(&self, resource: &ResourceType) -> bool {
         let scope = if resource.namespaced { Scope::Namespaced } else { Scope::Cluster };
-        resource.watchable && self.handler.scope.permitted.permits_kind(&resource.group, &resource.kind, scope)
+        resource.watchable
+            && !self.scripts.customizations().excludes(&resource.group, &resource.kind)
+            && self.handler.scope.permitted.permits_kind(&resource.group, &resource.kind, scope)
     }
 
     /// Lists the metadata of every kind, wherever the roots can own objects.
     async fn survey(&mut self) -> Listings {
         let namespaces = self.roots.iter().map(|root| root.key.namespace.as_str());
         let namespaces: BTreeSet<&str> = namespaces.filter(|namespace| !namespace.is_empty()).collect();
-        let (needs_cluster, scripts) = (self.has_cluster_scoped_root(), self.handler.shared.scripts());
+        let needs_cluster = self.has_cluster_scoped_root();
         let is_searched = |resource: &&ResourceType| {
             (resource.namespaced || needs_cluster)
                 && !matches!(name_of(resource), ("" | "events.k8s.io", "Event"))
-                && !scripts.customizations().excludes(&resource.group, &resource.kind)
                 && self.may_list(resource)
         };
         let mut kinds: Vec<ResourceType> = self.discovery.preferred().filter(is_searched).cloned().collect();
@@ -218,7 +241,7 @@ impl DependentSearch<'_> {
     /// Returns the collections that are read whatever the survey has found.
     fn workload_collections(&self) -> BTreeSet<Collection> {
         let mut collections = BTreeSet::new();
-        for TreeOwner { key, .. } in self.roots.iter().filter(|root| !root.key.namespace.is_empty()) {
+        for Parent { key, .. } in self.roots.iter().filter(|root| !root.key.namespace.is_empty()) {
             let kinds: &[(&str, &str)] = match self.goal {
                 SearchGoal::Pods(_) => &[POD],
                 SearchGoal::Tree if key.group.is_empty() && !CORE_OWNERS.contains(&key.kind.as_str()) => &[],
@@ -229,20 +252,34 @@ impl DependentSearch<'_> {
         collections
     }
 
-    /// Returns the collections of the owners between the objects that were read and the roots, such as an operator's StatefulSets.
-    fn unread_owners(&self) -> BTreeSet<Collection> {
+    /// Returns the group, kind and namespace of the owners of the objects that were read, apart from the roots.
+    fn owner_kinds(&self) -> BTreeSet<(&str, &str, &str)> {
         let roots: BTreeSet<&str> = self.roots.iter().map(|root| root.uid.as_str()).collect();
         let mut kinds = BTreeSet::new();
         for dependent in self.current.values().flat_map(|dependents| dependents.iter()) {
             let owners = dependent.owner_references.iter().filter(|owner| !roots.contains(owner.uid.as_str()));
             kinds.extend(owners.map(|owner| (owner.group(), owner.kind.as_str(), dependent.namespace.as_str())));
         }
-        let collections =
-            kinds.into_iter().filter_map(|(group, kind, namespace)| self.collection(group, kind, namespace));
+        kinds
+    }
+
+    /// Returns the collections of the owners between the objects that were read and the roots, such as an operator's StatefulSets.
+    fn unread_owners(&self) -> BTreeSet<Collection> {
+        let kinds = self.owner_kinds().into_iter();
+        let collections = kinds.filter_map(|(group, kind, namespace)| self.collection(group, kind, namespace));
         collections.filter(|collection| !self.current.contains_key(collection)).collect()
     }
 
-    /// Returns the collection of a namespaced kind, if the cluster serves it and the project permits it.
+    /// Returns the collections with the claims of StatefulSets. The survey reads no claim templates, so it can miss them.
+    fn unread_claims(&self) -> BTreeSet<Collection> {
+        let found = descendants(self.roots, &self.current, &self.handler.scope.permitted);
+        let parents = self.roots.iter().cloned().chain(found.iter().map(Descendant::to_parent));
+        let sets = parents.filter(|parent| parent.hints.iter().any(|hint| matches!(hint, OwnerHint::ClaimPrefix(_))));
+        let collections = sets.filter_map(|set| self.collection(CLAIM.0, CLAIM.1, &set.key.namespace));
+        collections.filter(|collection| !self.current.contains_key(collection)).collect()
+    }
+
+    /// Returns the collection of a namespaced kind, if the cluster serves it, the project permits it and no setting excludes it.
     fn collection(&self, group: &str, kind: &str, namespace: &str) -> Option<Collection> {
         let resource = self.discovery.find(group, kind, None).ok()?;
         (resource.namespaced && !namespace.is_empty() && self.may_list(resource))

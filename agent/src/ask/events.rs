@@ -7,7 +7,10 @@ use windlass_formats::json;
 use windlass_model::manifest::{self, ResourceKey};
 use windlass_protocol::ask::{AskError, involved_object};
 
-use super::{ManagedObjects, RequestHandler, failure, owned::not_ours};
+use super::{
+    ManagedObjects, RequestHandler, failure,
+    owned::{Inventory, not_ours},
+};
 
 /// The maximum number of Events in a response. Older Events are omitted.
 const EVENTS_MAX: usize = 500;
@@ -40,7 +43,7 @@ impl RequestHandler {
         for key in about {
             let listed = view.get(&key).is_some_and(|managed| managed.withheld.is_empty());
             // A deleted object may still have Events.
-            if listed || self.owned(view, &key).await.is_ok() {
+            if listed || self.visible(Inventory::Complete(view), &key).await.is_ok() {
                 admitted.insert(key);
             }
         }

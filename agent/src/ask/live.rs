@@ -72,7 +72,7 @@ impl RequestHandler {
                 let message = format!("{key} is not shown, because the Application does not manage this Secret itself");
                 return Err(AskError::new(AskFailure::NotFound, message));
             }
-            let live = Some(self.owned_in(Inventory::Executor(of), key).await?);
+            let live = Some(self.visible(Inventory::Executor(of), key).await?);
             let mut object = LiveObject { key: key.clone(), live, ..LiveObject::default() };
             secrets::mask_states(&mut object, false, &[]);
             owned.push(object);
@@ -116,6 +116,7 @@ impl RequestHandler {
                 return Err(AskError::new(reason, format!("the dry run of {key} failed: {error}")));
             }
         };
+        let predicted = found.respelled(key, &predicted, &live);
         let scripts = found.scripts;
         let shown = tokio::task::spawn_blocking(move || managed.shown_as(&target, &predicted, &scripts)).await;
         let failed = |error| AskError::new(AskFailure::Unavailable, format!("cannot compare a resource: {error}"));
@@ -179,7 +180,12 @@ impl Live {
             // The edit adds a value that the API server does not store, such as `hostNetwork: false`.
             merge::with_defaults(&mut predicted, &live, &target);
         }
-        Some(predicted)
+        Some(self.respelled(&managed.key, &predicted, &live))
+    }
+
+    /// Returns a predicted state without the differences in spelling that `knownTypeFields` ignores.
+    fn respelled(&self, key: &ResourceKey, predicted: &Value, live: &Value) -> Value {
+        self.scripts.customizations().known_types(&key.group, &key.kind).with_live_spelling(predicted, live)
     }
 
     /// Returns [`ManagedObject::reclaimed`], whose jq expressions can take a second.

@@ -12,13 +12,14 @@ use windlass_formats::{
     log_text::{LogFilter, Matching},
 };
 use windlass_model::manifest::{self, ResourceKey};
-use windlass_protocol::ask::{AskError, AskFailure, LOG_RESPONSE_BYTES_MAX, LogLine, LogQuery, PODS_MAX, TreeOwner};
+use windlass_protocol::ask::{AskError, AskFailure, LOG_RESPONSE_BYTES_MAX, LogLine, LogQuery, PODS_MAX, UnlistedKind};
 
 use super::{
     ManagedObjects, RequestHandler,
     dependents::{POD, SearchGoal, name_of},
     failure, line,
-    owned::not_ours,
+    owned::{Inventory, not_ours},
+    ownership::{Descendant, Parent, descendants},
     writer::ResponseWriter,
 };
 use crate::cluster::{ClusterError, LogLines, LogRequest};
@@ -79,13 +80,16 @@ impl RequestHandler {
 
     /// Returns the Pods that match `query`, sorted by namespace and name.
     async fn pods(&self, view: &ManagedObjects, query: &LogQuery) -> Result<Vec<Value>, AskError> {
-        let roots = self.roots(view, query).await?;
-        let mut pods: BTreeMap<ResourceKey, Packed> =
-            roots.iter().filter(|root| is_pod(root)).map(|pod| (pod.key(), pod.clone())).collect();
-        // A request for one Pod needs no permission to list others.
-        if query.object.kind != "Pod" {
-            pods.extend(self.pods_of(&roots).await?);
-        }
+        let pods = match self.named_object(view, &query.object).await? {
+            // A request for one Pod needs no permission to list others.
+            Some(pod) if is_pod(&pod) => BTreeMap::from([(pod.key(), pod)]),
+            Some(object) => self.pods_below(&[object], &ResourceKey::default()).await?,
+            None => {
+                let managed = view.values().filter(|managed| managed.ours);
+                let roots: Vec<Packed> = managed.filter_map(|managed| managed.live.clone()).collect();
+                self.pods_below(&roots, &query.object).await?
+            }
+        };
         let chosen = pods.into_iter().filter(|(key, _)| query.pod.is_empty() || key.name == query.pod);
         let chosen: Vec<Packed> = chosen.map(|(_, pod)| pod).collect();
         match chosen.len() {
@@ -107,61 +111,76 @@ impl RequestHandler {
         }
     }
 
-    /// Returns the objects that `query` selects, such as Deployments, whose Pods' logs are read.
-    async fn roots(&self, view: &ManagedObjects, query: &LogQuery) -> Result<Vec<Packed>, AskError> {
-        let object = &complete_key(view, &query.object);
-        if !object.kind.is_empty() && !object.name.is_empty() {
-            return Ok(vec![Packed::of(&self.owned(view, object).await?)]);
+    /// Returns the one object that `pattern` names, or `None` if the Application's tree must be searched for matches.
+    async fn named_object(&self, view: &ManagedObjects, pattern: &ResourceKey) -> Result<Option<Packed>, AskError> {
+        let key = complete_key(view, pattern);
+        if key.kind.is_empty() || key.name.is_empty() {
+            return Ok(None);
         }
-        let fits = |pattern: &str, text: &str| pattern.is_empty() || pattern == text;
-        let wanted = |key: &ResourceKey| {
-            fits(&object.group, &key.group)
-                && fits(&object.kind, &key.kind)
-                && fits(&object.namespace, &key.namespace)
-                && fits(&object.name, &key.name)
-        };
-        let managed = view.iter().filter(|(key, managed)| managed.ours && wanted(key));
-        let roots: Vec<Packed> = managed.filter_map(|(_, managed)| managed.live.clone()).collect();
-        if roots.is_empty() {
-            return Err(if object.name.is_empty() {
-                AskError::new(
-                    AskFailure::NotFound,
-                    "cannot show logs: the Application has no matching Pods or workloads",
-                )
-            } else {
-                not_ours(object)
-            });
+        let is_served = self.discovery().await?.find(&key.group, &key.kind, None).is_ok();
+        // An empty group stands for every group, unless the core group has the kind.
+        if view.contains_key(&key) || (is_served && !key.namespace.is_empty()) {
+            return Ok(Some(Packed::of(&self.visible(Inventory::Complete(view), &key).await?)));
         }
-        Ok(roots)
+        Ok(None)
     }
 
-    /// Returns the Pods that `roots` own, through any kind. If there are none, fails with a kind that could not be listed.
-    async fn pods_of(&self, roots: &[Packed]) -> Result<Vec<(ResourceKey, Packed)>, AskError> {
+    /// Returns the Pods in the trees of `roots` that match `pattern` or have an ancestor that does. If there are none, fails
+    /// with a kind that could not be listed.
+    async fn pods_below(
+        &self,
+        roots: &[Packed],
+        pattern: &ResourceKey,
+    ) -> Result<BTreeMap<ResourceKey, Packed>, AskError> {
         let selector = match roots {
             [one] if WORKLOAD_GROUPS.contains(&one.group_version().0) => match_labels(&one.parse()),
             _ => String::new(),
         };
-        let owners: Vec<_> =
-            roots.iter().map(|root| TreeOwner { key: root.key(), uid: root.uid().to_owned() }).collect();
-        let dependents = self.dependents(&owners, SearchGoal::Pods(&selector)).await?;
-        let mut pods = Vec::new();
-        for pod in dependents.found.into_iter().filter(|it| name_of(&it.resource) == POD) {
+        let mut selected: Vec<Parent> = roots.iter().map(Parent::of).collect();
+        let dependents = self.dependents(&selected, SearchGoal::Pods(&selector)).await?;
+        selected.retain(|root| fits(pattern, &root.key));
+        let matching: Vec<Descendant> = dependents.found.into_iter().filter(|it| fits(pattern, &it.key())).collect();
+        selected.extend(matching.iter().map(Descendant::to_parent));
+        let below = descendants(&selected, &dependents.listings, &self.scope.permitted);
+
+        let managed = roots.iter().filter(|root| is_pod(root) && fits(pattern, &root.key()));
+        let mut pods: BTreeMap<ResourceKey, Packed> = managed.map(|pod| (pod.key(), pod.clone())).collect();
+        for pod in matching.into_iter().chain(below).filter(|it| name_of(&it.resource) == POD) {
             let key = pod.key();
             let Some(object) = pod.dependent.object else {
                 let message = "cannot show logs: the Pods are in too many namespaces; select a resource or a Pod";
                 return Err(AskError::new(AskFailure::Invalid, message));
             };
-            pods.push((key, object));
+            pods.insert(key, object);
         }
-        let unlisted = dependents.unlisted.into_iter().max_by_key(|it| (it.group.as_str(), it.kind.as_str()) == POD);
-        match unlisted.filter(|_| pods.is_empty() && !roots.iter().any(is_pod)) {
-            Some(unlisted) => Err(AskError::new(
-                if unlisted.forbidden { AskFailure::Forbidden } else { AskFailure::Unavailable },
-                format!("found no Pods, and failed to list the kind {}: {}", unlisted.kind, unlisted.message),
+        match unlisted_cause(&dependents.unlisted) {
+            Some(error) if pods.is_empty() => Err(error),
+            _ if !selected.is_empty() => Ok(pods),
+            _ if !pattern.name.is_empty() => Err(not_ours(pattern)),
+            _ => Err(AskError::new(
+                AskFailure::NotFound,
+                "cannot show logs: the Application has no matching Pods or workloads",
             )),
-            None => Ok(pods),
         }
     }
+}
+
+/// Returns the failed listing that best explains why no Pod was found.
+fn unlisted_cause(unlisted: &[UnlistedKind]) -> Option<AskError> {
+    let unlisted = unlisted.iter().min_by_key(|it| (it.group.as_str(), it.kind.as_str()) != POD)?;
+    Some(AskError::new(
+        if unlisted.forbidden { AskFailure::Forbidden } else { AskFailure::Unavailable },
+        format!("found no Pods, and failed to list the kind {}: {}", unlisted.kind, unlisted.message),
+    ))
+}
+
+/// Returns whether a key matches a pattern, whose empty fields are wildcards.
+fn fits(pattern: &ResourceKey, key: &ResourceKey) -> bool {
+    let has = |wanted: &str, field: &str| wanted.is_empty() || wanted == field;
+    has(&pattern.group, &key.group)
+        && has(&pattern.kind, &key.kind)
+        && has(&pattern.namespace, &key.namespace)
+        && has(&pattern.name, &key.name)
 }
 
 fn is_pod(object: &Packed) -> bool {
@@ -171,13 +190,7 @@ fn is_pod(object: &Packed) -> bool {
 /// Completes a partial key, because users often omit the group and namespace. Returns `object` unchanged unless exactly
 /// one managed object matches.
 fn complete_key(view: &ManagedObjects, object: &ResourceKey) -> ResourceKey {
-    let fits = |pattern: &str, text: &str| pattern.is_empty() || pattern == text;
-    let mut found = view.keys().filter(|key| {
-        key.kind == object.kind
-            && key.name == object.name
-            && fits(&object.group, &key.group)
-            && fits(&object.namespace, &key.namespace)
-    });
+    let mut found = view.keys().filter(|key| key.kind == object.kind && key.name == object.name && fits(object, key));
     match (found.next(), found.next()) {
         (Some(only), None) => only.clone(),
         _ => object.clone(),

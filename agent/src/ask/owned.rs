@@ -1,13 +1,14 @@
-//! Checks whether an object belongs to an Application, directly or through a chain of `ownerReferences`.
+//! Checks whether an object belongs to an Application, directly or through a chain of owners.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use serde_json::Value;
+use windlass_engine::Packed;
 use windlass_formats::json;
 use windlass_model::manifest::{ResourceKey, Scope};
 use windlass_protocol::ask::{AskError, AskFailure, RequestedApplication, ResourceSelection};
 
-use super::{ManagedObjects, RequestHandler, failure};
+use super::{ManagedObjects, RequestHandler, failure, inference::OwnerHint, ownership::Parent};
 use crate::cluster::{Dependent, Target};
 
 /// The maximum number of owners that are read for one object. Going from a Pod to an operator's resource usually takes three.
@@ -22,30 +23,60 @@ pub(super) enum Inventory<'a> {
     Executor(&'a RequestedApplication),
 }
 
+/// The way in which an object belongs to an Application.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Relation {
+    /// The Application manages the object, or owner references lead to a managed object.
+    Referenced,
+    /// At least one owner on the way is inferred.
+    Inferred,
+}
+
+/// The evidence that an object is the owner of another.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum OwnerEvidence {
+    Uid(String),
+    Hint(OwnerHint),
+}
+
+/// The objects that may be owners. The last one is read first.
+type PendingOwners = VecDeque<(ResourceKey, OwnerEvidence, Relation)>;
+
 impl RequestHandler {
-    /// Returns the live object if the Application manages it or one of its owners. Otherwise fails with `NotFound`, or with the
-    /// reason why an owner cannot be read.
+    /// Returns a live object that a request may change: the Application manages it, or an owner that it refers to. Otherwise
+    /// fails with `NotFound`, or with the reason why an owner cannot be read.
     pub(super) async fn owned(&self, view: &ManagedObjects, key: &ResourceKey) -> Result<Value, AskError> {
-        self.owned_in(Inventory::Complete(view), key).await
+        match self.relate(Inventory::Complete(view), key).await? {
+            (live, Relation::Referenced) => Ok(live),
+            (_, Relation::Inferred) => Err(AskError::new(
+                AskFailure::NotFound,
+                format!("{key} is read-only, because no owner reference links it to this Application; use kubectl"),
+            )),
+        }
     }
 
-    /// Like [`Self::owned`], with any source of the managed objects.
-    pub(super) async fn owned_in(&self, inventory: Inventory<'_>, key: &ResourceKey) -> Result<Value, AskError> {
+    /// Like [`Self::owned`], for a request that only reads. It also follows inferred owners.
+    pub(super) async fn visible(&self, inventory: Inventory<'_>, key: &ResourceKey) -> Result<Value, AskError> {
+        Ok(self.relate(inventory, key).await?.0)
+    }
+
+    async fn relate(&self, inventory: Inventory<'_>, key: &ResourceKey) -> Result<(Value, Relation), AskError> {
         let live = self.fetch(key).await?.ok_or_else(|| not_ours(key))?;
         if self.is_in(inventory, &live).await? {
-            return Ok(live);
+            return Ok((live, Relation::Referenced));
         }
-        let (mut pending, mut seen, mut first_error) = (owners(&live), BTreeSet::new(), None);
-        while let Some((owner, owner_uid)) = pending.pop().filter(|_| seen.len() < OWNERS_MAX) {
-            if !seen.insert(owner_uid.clone()) {
+        let (mut pending, mut seen, mut first_error) = (PendingOwners::new(), BTreeSet::new(), None);
+        add_owners(&mut pending, &live, Relation::Referenced);
+        while let Some((owner, evidence, relation)) = pending.pop_back().filter(|_| seen.len() < OWNERS_MAX) {
+            if !seen.insert((owner.clone(), evidence.clone())) {
                 continue;
             }
-            match self.fetch(&owner).await.map(|found| found.filter(|found| uid(found) == owner_uid)) {
+            match self.fetch(&owner).await.map(|found| found.filter(|found| evidence.fits(found))) {
                 Ok(Some(found)) => {
                     if self.is_in(inventory, &found).await? {
-                        return Ok(live);
+                        return Ok((live, relation));
                     }
-                    pending.extend(owners(&found));
+                    add_owners(&mut pending, &found, relation);
                 }
                 Ok(None) => {}
                 Err(error) => first_error = first_error.or(Some(error)),
@@ -94,15 +125,29 @@ pub(super) fn uid(object: &Value) -> &str {
     json::text(object, &["metadata", "uid"])
 }
 
-/// Returns the key and uid of each owner of an object. The controller comes last, so that a stack yields it first.
-fn owners(object: &Value) -> Vec<(ResourceKey, String)> {
-    let Dependent { namespace, mut owner_references, .. } = Dependent::of(object).unwrap_or_default();
-    owner_references.sort_by_key(|owner| owner.controller);
-    let owners = owner_references.into_iter().map(|owner| {
-        let group = owner.group().to_owned();
-        (ResourceKey { group, kind: owner.kind, namespace: namespace.clone(), name: owner.name }, owner.uid)
-    });
-    owners.collect()
+impl OwnerEvidence {
+    fn fits(&self, owner: &Value) -> bool {
+        match self {
+            Self::Uid(expected) => uid(owner) == expected,
+            Self::Hint(hint) => Parent::of(&Packed::of(owner)).hints.contains(hint),
+        }
+    }
+}
+
+/// Adds the owners of an object. Its controller is read first, and an inferred owner only after every referenced one.
+fn add_owners(pending: &mut PendingOwners, object: &Value, relation: Relation) {
+    let (key, mut dependent) = (ResourceKey::of(object), Dependent::of(object).unwrap_or_default());
+    if let Some(hint) = OwnerHint::of_dependent((&key.group, &key.kind), &dependent) {
+        for candidate in hint.candidates(&key.namespace) {
+            pending.push_front((candidate, OwnerEvidence::Hint(hint.clone()), Relation::Inferred));
+        }
+    }
+    dependent.owner_references.sort_by_key(|owner| owner.controller);
+    for owner in dependent.owner_references {
+        let (group, namespace) = (owner.group().to_owned(), key.namespace.clone());
+        let key = ResourceKey { group, kind: owner.kind, namespace, name: owner.name };
+        pending.push_back((key, OwnerEvidence::Uid(owner.uid), relation));
+    }
 }
 
 pub(super) fn not_ours(key: &ResourceKey) -> AskError {

@@ -279,7 +279,7 @@ impl ClusterPort for KubernetesCluster {
     ) -> BoxFuture<'a, Result<Vec<Dependent>, ClusterError>> {
         Box::pin(async move {
             let mut dependents = Vec::new();
-            let take = |item: CanonicalJson| dependents.extend(Dependent::from_json(item.as_str()));
+            let take = |item: CanonicalJson| dependents.extend(Dependent::from_json(&resource.kind, item.as_str()));
             self.list_metadata(resource, namespace, take).await?;
             Ok(dependents)
         })

@@ -42,13 +42,16 @@ const UNUSED_KINDS: usize = 20;
 #[test]
 fn the_tree_follows_owners_through_any_kind() -> Result<()> {
     scenario(async {
-        let fleet = start().await?;
+        let mut fleet = start().await?;
         operate(&fleet.first()?.plane).await?;
         ensure!(unused_lists(&fleet)? == 0, "the agent has searched for dependents without a request");
         tree(&fleet).await.context("the tree")?;
         cost(&fleet).await.context("the cost")?;
         owned_objects(&fleet).await.context("owned objects")?;
-        impersonation(&fleet).await.context("impersonation")
+        commands(&fleet).await.context("commands")?;
+        exclusions(&fleet).await.context("exclusions")?;
+        impersonation(&fleet).await.context("impersonation")?;
+        stopped_agent(&mut fleet).await.context("a stopped agent")
     })
 }
 
@@ -121,7 +124,14 @@ async fn operate(plane: &ControlPlane) -> Result<()> {
     };
     let shard = create(plane, ["shop.invalid/v1", "Shard", "shop", "first"], &[&database], json!({})).await?;
     let other = create(plane, ["v1", "ServiceAccount", "shop", "other"], &[], json!({})).await?;
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    create(plane, ["v1", "PersistentVolumeClaim", "shop", "data-idle-0"], &[], json!({"spec": claim})).await?;
+    create(plane, ["v1", "PersistentVolumeClaim", "shop", "data-stranger-0"], &[], json!({"spec": claim})).await?;
     create(plane, ["apps/v1", "StatefulSet", "shop", "main"], &[&other, &shard], workload("main")).await?;
+    let mut idle = workload("idle");
+    idle["spec"]["replicas"] = json!(0);
+    idle["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": claim}]);
+    create(plane, ["apps/v1", "StatefulSet", "shop", "idle"], &[&shard], idle).await?;
     create(plane, ["apps/v1", "StatefulSet", "shop", "stranger"], &[&other], workload("stranger")).await?;
     create(plane, ["apps/v1", "StatefulSet", "store", "west"], &[&region], workload("west")).await?;
     create(plane, ["apps/v1", "StatefulSet", "bank", "denied"], &[&region], workload("denied")).await?;
@@ -168,7 +178,9 @@ async fn tree(fleet: &Fleet) -> Result<()> {
         "Database>Shard/first",
         "Region>Region/coast",
         "Region>StatefulSet/west",
+        "Shard>StatefulSet/idle",
         "Shard>StatefulSet/main",
+        "StatefulSet>PersistentVolumeClaim/data-idle-0",
         "StatefulSet>Pod/main-0",
         "StatefulSet>Pod/west-0",
     ];
@@ -210,7 +222,12 @@ fn logged_pods(fleet: &Fleet) -> Result<Vec<String>> {
 }
 
 async fn owned_objects(fleet: &Fleet) -> Result<()> {
-    let selections: [(&[&str], _); 4] = [
+    let selections: [(&[&str], _); 9] = [
+        (&["--kind", "Pod", "--name", "main-0"], "main-0"),
+        (&["--name", "west-0"], "west-0"),
+        (&["--kind", "StatefulSet", "--name", "main"], "main-0"),
+        (&["--kind", "StatefulSet", "--name", "west", "--resource-namespace", "store"], "west-0"),
+        (&["--kind", "Shard"], "main-0"),
         (&[], "main-0"),
         (&["--kind", "Database", "--name", "main"], "main-0"),
         (&["--kind", "Region"], "west-0"),
@@ -222,12 +239,17 @@ async fn owned_objects(fleet: &Fleet) -> Result<()> {
         let is_requested = async || Ok(logged_pods(fleet)?.get(before).is_some_and(|it| it == pod).then_some(()));
         wait_until(WAIT_DEADLINE, format!("the log of {pod} for {selection:?}"), is_requested).await?;
     }
+    for name in ["stranger-0", "denied-0"] {
+        let found = response(fleet, &format!("logs?kind=Pod&resourceName={name}")).await;
+        ensure!(found.contains("does not belong"), "{name}: {found}");
+    }
     let event = json!({"message": "about-the-pod",
         "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": "shop", "name": "main-0"}});
     create(&fleet.first()?.plane, ["v1", "Event", "shop", "event"], &[], event).await?;
     for (path, expected) in [
         ("events?resourceNamespace=shop&resourceName=main-0", "about-the-pod"),
         ("resource?group=shop.invalid&kind=Region&resourceName=coast", "by-the-sea"),
+        ("resource?kind=PersistentVolumeClaim&namespace=shop&resourceName=data-idle-0", "ReadWriteOnce"),
         ("resource?kind=Pod&namespace=store&resourceName=west-0", "registry.invalid"),
         ("resource?group=apps&kind=StatefulSet&namespace=shop&resourceName=main", "registry.invalid"),
     ] {
@@ -237,6 +259,7 @@ async fn owned_objects(fleet: &Fleet) -> Result<()> {
     for (kind, namespace, name, refusal) in [
         ("Secret", "shop", "login", "is not shown"),
         ("Pod", "shop", "stranger-0", "does not belong"),
+        ("PersistentVolumeClaim", "shop", "data-stranger-0", "does not belong"),
         ("Pod", "bank", "denied-0", "is not permitted"),
     ] {
         let path = format!("{APPLICATION}/managedresources?kind={kind}&namespace={namespace}&name={name}");
@@ -246,18 +269,60 @@ async fn owned_objects(fleet: &Fleet) -> Result<()> {
     Ok(())
 }
 
+async fn commands(fleet: &Fleet) -> Result<()> {
+    for (line, expected) in [
+        ("get-resource shop --kind Pod --resource-name main-0", "main-0"),
+        ("get-resource shop --kind Pod", "west-0"),
+        ("get-resource shop --kind StatefulSet --resource-name main --resource-namespace shop", "registry.invalid"),
+        ("actions list shop --kind StatefulSet --resource-name idle", "restart"),
+        ("actions run shop restart --kind StatefulSet --resource-name idle", ""),
+    ] {
+        let (code, printed) = fleet.hub.windlass(&Vec::from_iter(["app"].into_iter().chain(line.split(' ')))).await?;
+        ensure!(code == 0 && printed.contains(expected), "{line}: {printed}");
+    }
+    let path =
+        format!("{APPLICATION}/managedresources?kind=PersistentVolumeClaim&namespace=shop&resourceName=data-idle-0");
+    let refused = fleet.hub.kubectl.run(&["delete", "--raw", &path]).await.unwrap_or_else(|error| format!("{error:#}"));
+    ensure!(refused.contains("is read-only"), "{refused}");
+    Ok(())
+}
+
+async fn configure(fleet: &Fleet, data: Value) -> Result<()> {
+    let metadata = json!({"name": "argocd-cm", "namespace": "argocd"});
+    fleet.hub.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})).await
+}
+
+async fn exclusions(fleet: &Fleet) -> Result<()> {
+    configure(fleet, json!({"resource.exclusions": "[{apiGroups: [apps], kinds: [StatefulSet], clusters: ['*']}]"}))
+        .await?;
+    let expected =
+        [">Database/main", ">Region/west", "Database>Secret/login", "Database>Shard/first", "Region>Region/coast"];
+    until_tree(fleet, &expected, true).await.map(drop)
+}
+
 /// Checks that the project's account sees nothing through the survey that the agent has made with its own rights.
 async fn impersonation(fleet: &Fleet) -> Result<()> {
-    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm", "namespace": "argocd"},
-        "data": {"application.sync.impersonation.enabled": "true"}});
-    fleet.hub.apply(&settings).await?;
+    configure(fleet, json!({"application.sync.impersonation.enabled": "true"})).await?;
     let tree = until_tree(fleet, &[">Database/main", ">Region/west", "Database>Secret/login"], false).await?;
     let is_named = |kind: &str| tree["unlistedKinds"].as_array().into_iter().flatten().any(|it| it["kind"] == kind);
     ensure!(is_named("Shard") && !is_named("ConfigMap"), "{tree}");
+    // The account may not read the Region, and a StatefulSet names a Shard as its owner.
+    let is_first = async || {
+        let tree = response(fleet, "resource-tree").await;
+        Ok(tree.contains("failed to list Region.shop.invalid, Shard.shop.invalid, ").then_some(()))
+    };
+    wait_until(WAIT_DEADLINE, "a warning that starts with the relevant kinds", is_first).await?;
     let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass")?);
     command.args(["app", "resources", "shop", "-o", "tree"]).env("WINDLASS_KUBECONFIG", &fleet.hub.kubeconfig);
     let output = command.output().await?;
     let warnings = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success() && warnings.contains("the tree may be incomplete: failed to list"), "{warnings}");
+    Ok(())
+}
+
+async fn stopped_agent(fleet: &mut Fleet) -> Result<()> {
+    fleet.sites.first_mut().context("no site")?.agent.terminate().await?;
+    let tree = until_tree(fleet, &[">Database/main", ">Region/west"], false).await?;
+    ensure!(tree["warnings"].to_string().contains("failed to read Pods and other dependents"), "{tree}");
     Ok(())
 }

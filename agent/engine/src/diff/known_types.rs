@@ -4,7 +4,7 @@
 //! and adds empty structures. The core types use these field names consistently, so the rules need no schema of each type.
 
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use windlass_formats::{time::Millis, yaml};
 
 use super::{
@@ -105,6 +105,45 @@ impl KnownTypeFields {
             self.0.push(KnownField::new(&field, known_type));
         }
         result
+    }
+
+    /// Returns `predicted` with the live spelling of each value that means the same in both objects, so that a diff omits it.
+    #[must_use]
+    pub fn with_live_spelling(&self, predicted: &Value, live: &Value) -> Value {
+        if self.is_empty() { predicted.clone() } else { self.respell(&[], predicted, live) }
+    }
+
+    fn respell<'a>(&self, path: &[PathSegment<'a>], predicted: &'a Value, live: &'a Value) -> Value {
+        let below = |segment: PathSegment<'a>| [path, &[segment]].concat();
+        match (predicted, live) {
+            _ if predicted == live => live.clone(),
+            (Value::Object(predicted), Value::Object(live)) => {
+                let mut result = Map::new();
+                for key in predicted.keys().chain(live.keys().filter(|key| !predicted.contains_key(*key))) {
+                    let path = below(PathSegment::Key(key));
+                    let value = match (predicted.get(key), live.get(key)) {
+                        (Some(predicted), Some(live)) => Some(self.respell(&path, predicted, live)),
+                        (Some(added), None) if !self.is_unset(&path, added) => Some(added.clone()),
+                        (None, Some(removed)) if self.is_unset(&path, removed) => Some(removed.clone()),
+                        _ => None,
+                    };
+                    result.extend(value.map(|value| (key.clone(), value)));
+                }
+                Value::Object(result)
+            }
+            (Value::Array(predicted), Value::Array(live)) => {
+                let element = |(index, item): (usize, &'a Value)| {
+                    let has_name = |other: &&Value| other.get("name") == item.get("name");
+                    match live.get(index).filter(has_name).or_else(|| live.iter().find(has_name)) {
+                        Some(other) => self.respell(&below(PathSegment::Index(index)), item, other),
+                        None => item.clone(),
+                    }
+                };
+                predicted.iter().enumerate().map(element).collect()
+            }
+            _ if self.is_same(path, predicted, live) => live.clone(),
+            _ => predicted.clone(),
+        }
     }
 
     /// Returns whether the two scalars at `path` are spellings of the same quantity or duration.
@@ -218,6 +257,18 @@ mod tests {
             let found = differs(&Customizations::default(), &with_container(&desired), &with_container(&live));
             assert_eq!(found, expected, "{desired} {live}");
         }
+    }
+
+    #[test]
+    fn a_prediction_keeps_only_the_real_changes() {
+        let rollout = |pod: Value| json!({"spec": {"template": {"spec": pod}}});
+        let app = |image: &str, cpu: &str, memory: &str| json!({"name": "app", "image": image, "resources": {"limits": {"cpu": cpu, "memory": memory}}});
+        let live = rollout(json!({"containers": [app("a:1", "1", "1Gi"), {"name": "side", "resources": {}}]}));
+        let predicted =
+            rollout(json!({"hostNetwork": false, "containers": [{"name": "side"}, app("a:2", "1000m", "2Gi")]}));
+        let expected = rollout(json!({"containers": [{"name": "side", "resources": {}}, app("a:2", "1", "2Gi")]}));
+        let types = KnownTypeFields::default_of("argoproj.io", "Rollout");
+        assert_eq!(types.with_live_spelling(&predicted, &live), expected);
     }
 
     #[test]

@@ -33,7 +33,7 @@ use windlass_protocol::ask::{ActionOffer, AskError, AskFailure, AskRequest, LogL
 use self::{access::AgentResponse, records::LINES_MAX};
 use super::{
     forecasts::HandlerEffect,
-    tree::{tree, with_unlisted_kinds},
+    tree::{tree, with_agent_failure, with_unlisted_kinds},
 };
 use crate::{
     kubernetes::{query::Query, read::blocking},
@@ -317,18 +317,25 @@ impl ApiServer {
         name: &str,
     ) -> Result<Value, ApiError> {
         let any = ResourceKey::default();
-        let (owned, unlisted) =
-            match self.request_from_agent(api_request, namespace, name, &any, |of| AskRequest::Tree { of }).await {
-                Ok(response) => response.tree().await.unwrap_or_default(),
-                // Without the agent, the tree still shows the resources from its last status report.
-                Err(_) => (Vec::new(), Vec::new()),
-            };
+        let request = |of| AskRequest::Tree { of };
+        let reported = match self.request_from_agent(api_request, namespace, name, &any, request).await {
+            Ok(response) => response.tree().await,
+            Err(error) => Err(error),
+        };
         let (state, _) = self.read_state(None).await?;
+        // An Application that has only objects of the hub's own API needs no agent.
+        let has_agent = state.on_agent(&NamespacedName::new(namespace, name)).is_some();
         let view = self.view_of(api_request, state);
         let key = ObjectKey::new(Kind::Application, namespace, name);
         blocking(Kind::Application, move || {
             let record = view.state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
-            Ok(with_unlisted_kinds(tree(&view, &view.value(&key, record)?, owned), &unlisted))
+            let application = view.value(&key, record)?;
+            // Without the agent, the tree still shows the resources from its last status report.
+            Ok(match reported {
+                Ok((owned, unlisted)) => with_unlisted_kinds(tree(&view, &application, owned), &unlisted),
+                Err(error) if has_agent => with_agent_failure(tree(&view, &application, Vec::new()), &error.message),
+                Err(_) => tree(&view, &application, Vec::new()),
+            })
         })
         .await
     }

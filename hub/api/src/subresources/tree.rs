@@ -34,16 +34,19 @@ pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
     // Of equal keys, the first node is kept.
     let positions: BTreeMap<ResourceKey, usize> =
         nodes.iter().enumerate().rev().map(|(position, node)| (key_of(node), position)).collect();
-    for seen in owned {
+    // An inferred owner has only a key.
+    let uids: BTreeMap<&ResourceKey, &String> = owned.iter().map(|node| (&node.key, &node.uid)).collect();
+    for seen in &owned {
         let own = positions.get(&seen.key).filter(|_| seen.owner.is_none());
         if let Some(node) = own.and_then(|position| nodes.get_mut(*position)) {
-            add_live_fields(node, &seen);
+            add_live_fields(node, seen);
         } else if nodes.len() < NODES_MAX {
             // A node without an owner is a hook, or a resource that is not in the latest status report.
-            let mut node = describe(&seen);
+            let mut node = describe(seen);
             if let Some(owner) = &seen.owner {
                 let mut parent = of_key(&owner.key);
-                response::put(&mut parent, "uid", json!(owner.uid));
+                let inferred = uids.get(&owner.key).copied().filter(|_| owner.uid.is_empty());
+                response::put(&mut parent, "uid", json!(inferred.unwrap_or(&owner.uid)));
                 response::put(&mut node, "parentRefs", json!([parent]));
             }
             nodes.push(node);
@@ -52,20 +55,28 @@ pub(crate) fn tree(view: &View, application: &Value, owned: Vec<TreeNode>) -> Va
     json!({"nodes": nodes, "orphanedNodes": orphaned, "hosts": []})
 }
 
-/// Adds the kinds that the agent could not list to a tree, and one warning for each cause. Argo CD has neither field.
+/// Adds the reason why a tree has no nodes from the agent as a warning.
+pub(crate) fn with_agent_failure(mut tree: Value, reason: &str) -> Value {
+    let warning = format!("failed to read Pods and other dependents from the cluster: {reason}");
+    response::put(&mut tree, "warnings", json!([warning]));
+    tree
+}
+
+/// Adds the kinds that the agent could not list to a tree, and one warning for each cause. Argo CD has neither field. The
+/// agent sends the most relevant kinds first, so the warnings keep that order.
 pub(crate) fn with_unlisted_kinds(mut tree: Value, unlisted: &[UnlistedKind]) -> Value {
     if unlisted.is_empty() {
         return tree;
     }
-    let mut by_cause: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut by_cause: Vec<(&str, Vec<String>)> = Vec::new();
     for UnlistedKind { group, kind, forbidden, message } in unlisted {
         let cause =
             if *forbidden { "the agent or the project's service account lacks the permission" } else { message };
-        by_cause.entry(cause).or_default().push(if group.is_empty() {
-            kind.clone()
-        } else {
-            format!("{kind}.{group}")
-        });
+        let name = if group.is_empty() { kind.clone() } else { format!("{kind}.{group}") };
+        match by_cause.iter_mut().find(|(known, _)| *known == cause) {
+            Some((_, kinds)) => kinds.push(name),
+            None => by_cause.push((cause, vec![name])),
+        }
     }
     let warnings = by_cause.into_iter().take(WARNINGS_MAX).map(|(cause, mut kinds)| {
         let more = match kinds.len().saturating_sub(NAMED_KINDS_MAX) {

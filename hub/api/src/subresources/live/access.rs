@@ -322,11 +322,19 @@ pub(super) fn shown_object(
 /// Removes the nodes that the project does not permit, and their dependents. Every owner must precede its dependents in
 /// `nodes`.
 fn permitted_nodes(mut nodes: Vec<TreeNode>, permitted: &Permitted) -> Vec<TreeNode> {
-    let mut shown = BTreeSet::new();
+    let (mut shown, mut shown_keys) = (BTreeSet::new(), BTreeSet::new());
     nodes.retain(|node| {
-        let is_owner_shown = node.owner.as_ref().is_none_or(|owner| shown.contains(&owner.uid));
+        let is_owner_shown = match &node.owner {
+            None => true,
+            // An inferred owner has only a key.
+            Some(owner) if owner.uid.is_empty() => shown_keys.contains(&owner.key),
+            Some(owner) => shown.contains(&owner.uid),
+        };
         let is_shown = is_owner_shown && permitted.check_shown(&node.key).is_ok();
-        shown.extend(is_shown.then(|| node.uid.clone()));
+        if is_shown {
+            shown.insert(node.uid.clone());
+            shown_keys.insert(node.key.clone());
+        }
         is_shown
     });
     nodes

@@ -103,6 +103,8 @@ impl ApiServer {
 }
 
 /// Returns the direct and indirect dependents of the node with this UID. Every owner precedes its dependents in `nodes`.
+///
+/// An inferred owner has no UID, so the result omits the objects that outlast it, such as the claims of a StatefulSet.
 fn dependents<'a>(nodes: &'a [TreeNode], uid: &'a str) -> Vec<&'a TreeNode> {
     let (mut owners, mut found) = (BTreeSet::from([uid]), Vec::new());
     for node in nodes {
@@ -111,4 +113,22 @@ fn dependents<'a>(nodes: &'a [TreeNode], uid: &'a str) -> Vec<&'a TreeNode> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_protocol::ask::TreeOwner;
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_not_deleted_with_its_inferred_owner() {
+        let node = |(uid, owner): (&str, &str)| TreeNode {
+            uid: uid.to_owned(),
+            owner: Some(TreeOwner { uid: owner.to_owned(), ..TreeOwner::default() }),
+            ..TreeNode::default()
+        };
+        let nodes = [("pod", "set"), ("claim", ""), ("snapshot", "claim")].map(node);
+        assert_eq!(dependents(&nodes, "set"), [&nodes[0]]);
+    }
 }

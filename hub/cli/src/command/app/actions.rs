@@ -9,7 +9,7 @@ use windlass_model::{
     status::HealthStatus,
 };
 
-use super::app_path;
+use super::{app_path, tree::print_warnings};
 use crate::{
     client::Client,
     failure::Failure,
@@ -80,18 +80,45 @@ pub(super) async fn run(client: &Client, command: Actions, output: &mut Output) 
 impl ResourceSelection {
     /// Returns the entries of the Application's `status.resources` that match the flags. Hooks are excluded.
     pub(super) fn matching_resources<'a>(&self, app: &'a Value) -> Vec<&'a Value> {
-        let fits = |wanted: &Option<String>, resource: &Value, field: &str| {
+        let resources = ApplicationStatus::of(app).resources().iter();
+        resources
+            .filter(|resource| resource.get("hook") != Some(&Value::Bool(true)) && self.matches(resource))
+            .collect()
+    }
+
+    pub(super) fn matches(&self, resource: &Value) -> bool {
+        let fits = |wanted: &Option<String>, field: &str| {
             wanted.as_deref().is_none_or(|wanted| json::text(resource, &[field]) == wanted)
         };
-        ApplicationStatus::of(app)
-            .resources()
-            .iter()
-            .filter(|resource| resource.get("hook") != Some(&Value::Bool(true)))
-            .filter(|resource| fits(&self.group, resource, "group") && fits(&self.kind, resource, "kind"))
-            .filter(|resource| {
-                fits(&self.resource_name, resource, "name") && fits(&self.resource_namespace, resource, "namespace")
-            })
-            .collect()
+        fits(&self.group, "group")
+            && fits(&self.kind, "kind")
+            && fits(&self.resource_name, "name")
+            && fits(&self.resource_namespace, "namespace")
+    }
+
+    /// Returns the matching nodes of the resource tree that the Application's resources own, such as Pods.
+    pub(super) async fn owned_resources(
+        &self,
+        client: &Client,
+        address: &str,
+        output: &mut Output,
+    ) -> Result<Vec<Value>> {
+        let tree = client.find(&format!("{address}/resourcetree")).await?.unwrap_or_default();
+        print_warnings(&tree, output);
+        // The resources of a child Application refer to it without a name, and are not this Application's.
+        let is_owned = |node: &Value| view::items(node, &["parentRefs"]).any(|parent| parent.get("name").is_some());
+        Ok(view::items(&tree, &["nodes"]).filter(|node| is_owned(node) && self.matches(node)).cloned().collect())
+    }
+
+    /// Returns the resources for an action. An owned one is selected only by its kind, and if no managed one matches, so that
+    /// `--all` does not act on both an owner and its dependents.
+    async fn action_targets(&self, client: &Client, address: &str, output: &mut Output) -> Result<Vec<Value>> {
+        let app = client.get(address).await?;
+        let managed = self.matching_resources(&app);
+        if managed.is_empty() && self.kind.is_some() {
+            return self.owned_resources(client, address, output).await;
+        }
+        Ok(managed.into_iter().cloned().collect())
     }
 }
 
@@ -103,9 +130,8 @@ pub(super) fn query(resource: &Value, name: &str) -> String {
 
 async fn list(client: &Client, options: ListActions, output: &mut Output) -> Result<()> {
     let address = app_path(&client.qualified(&options.name));
-    let app = client.get(&address).await?;
     let mut offers: Vec<Value> = Vec::new();
-    for resource in options.chosen.matching_resources(&app) {
+    for resource in &options.chosen.action_targets(client, &address, output).await? {
         // A resource that does not exist in the cluster has no actions.
         if HealthView::of_resource(resource).status() == Some(HealthStatus::Missing) {
             continue;
@@ -133,8 +159,7 @@ async fn list(client: &Client, options: ListActions, output: &mut Output) -> Res
 
 async fn run_action(client: &Client, options: RunAction, output: &mut Output) -> Result<()> {
     let address = app_path(&client.qualified(&options.name));
-    let app = client.get(&address).await?;
-    let chosen = options.chosen.matching_resources(&app);
+    let chosen = options.chosen.action_targets(client, &address, output).await?;
     if options.chosen.kind.is_none() && !options.all {
         return Err(Failure::usage(
             "no resource selected: use --kind (optionally with --resource-name), or --all for every resource",
@@ -153,7 +178,7 @@ async fn run_action(client: &Client, options: RunAction, output: &mut Output) ->
     }
     let pairs = options.parameters.iter().map(|text| super::source::pair(text)).collect::<Result<Vec<_>>>()?;
     let parameters: Vec<Value> = pairs.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
-    for resource in chosen {
+    for resource in &chosen {
         let text = |field: &str| json::text(resource, &[field]);
         let body = json!({
             "group": text("group"), "version": text("version"), "kind": text("kind"), "namespace": text("namespace"),

@@ -14,6 +14,8 @@ pub(super) fn overlay(last: &Value, wanted: &Value, live: &Value) -> Value {
             maps(last.as_object().unwrap_or(&empty), wanted, live)
         }
         (Value::Array(wanted), Value::Array(live)) => lists(last.as_array().map_or(&[], Vec::as_slice), wanted, live),
+        // The cluster may spell an unchanged value differently, such as `1` for `1000m`.
+        _ if wanted == last && !live.is_null() => live.clone(),
         (wanted, _) => wanted.clone(),
     }
 }
@@ -79,6 +81,12 @@ mod tests {
             "containers": [{"name": "side"}, {"name": "a", "image": "x:2", "pull": "Always"}]}});
         assert_eq!(overlay(&last, &wanted, &live), expected);
         assert_eq!(overlay(&json!({"a": []}), &json!({"a": [], "b": [1]}), &json!({})), json!({"b": [1]}));
+    }
+
+    #[test]
+    fn an_unchanged_value_keeps_the_spelling_of_the_cluster() {
+        let [last, wanted, live] = [("1000m", 1), ("1000m", 2), ("1", 1)].map(|(cpu, a)| json!({"cpu": cpu, "a": a}));
+        assert_eq!(overlay(&last, &wanted, &live), json!({"cpu": "1", "a": 2}));
     }
 
     #[test]

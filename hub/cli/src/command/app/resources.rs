@@ -9,9 +9,9 @@ use windlass_formats::{json, yaml};
 use windlass_model::application_status::ApplicationStatus;
 
 use super::{
-    actions::query,
+    actions::{ResourceSelection, query},
     app_path, now,
-    tree::{age, lines},
+    tree::{age, lines, print_warnings},
 };
 use crate::{
     client::Client,
@@ -128,9 +128,7 @@ pub(super) async fn resources(client: &Client, options: Resources, output: &mut 
 /// Returns the resource tree of the Application at `address`, and prints its warnings.
 async fn read_tree(client: &Client, address: &str, output: &mut Output) -> Result<Value> {
     let tree = client.get(&format!("{address}/resourcetree")).await?;
-    for warning in view::items(&tree, &["warnings"]).filter_map(Value::as_str) {
-        output.print_message(format!("Warning: the tree may be incomplete: {warning}"));
-    }
+    print_warnings(&tree, output);
     Ok(tree)
 }
 
@@ -180,28 +178,39 @@ pub(super) async fn app_tree(client: &Client, app: &Value, detailed: bool, outpu
 
 pub(super) async fn get_resource(client: &Client, options: GetResource, output: &mut Output) -> Result<()> {
     let address = app_path(&client.qualified(&options.name));
+    let chosen = ResourceSelection {
+        group: options.group.clone(),
+        kind: Some(options.kind.clone()),
+        resource_name: options.resource_name.clone(),
+        resource_namespace: options.resource_namespace.clone(),
+    };
     let wanted = json!({
-        "group": options.group.clone().unwrap_or_default(), "kind": options.kind,
-        "namespace": options.resource_namespace.clone().unwrap_or_default(),
-        "name": options.resource_name.clone().unwrap_or_default(),
+        "group": chosen.group, "kind": chosen.kind, "namespace": chosen.resource_namespace, "name": chosen.resource_name,
     });
-    let fits = |item: &Value, field: &str, wanted: Option<&String>| {
-        wanted.is_none_or(|wanted| json::text(item, &[field]) == wanted)
+    let path = |resource: &Value| format!("{address}/managedresources?{}", query(resource, "name"));
+    let shown = |item: &Value| {
+        let live: Value = serde_json::from_str(json::text(item, &["liveState"])).unwrap_or_default();
+        (chosen.matches(item) && live.is_object()).then(|| options.shown(live))
     };
     let mut objects: Vec<Value> = Vec::new();
-    let visit = |item: Value| {
-        let item = &item;
-        let chosen = fits(item, "kind", Some(&options.kind))
-            && fits(item, "group", options.group.as_ref())
-            && fits(item, "name", options.resource_name.as_ref())
-            && fits(item, "namespace", options.resource_namespace.as_ref());
-        let live: Value = serde_json::from_str(json::text(item, &["liveState"])).unwrap_or_default();
-        if chosen && live.is_object() {
-            objects.push(options.shown(live));
+    let listed = match client.for_each_item(&path(&wanted), |item| objects.extend(shown(&item))).await {
+        // The hub takes a name with a namespace as a complete key, although the group may be missing.
+        Err(error)
+            if chosen.group.is_some() || chosen.resource_namespace.is_none() || chosen.resource_name.is_none() =>
+        {
+            return Err(error.into());
         }
+        listed => listed,
     };
-    client.for_each_item(&format!("{address}/managedresources?{}", query(&wanted, "name")), visit).await?;
+    if objects.is_empty() || chosen.resource_name.is_none() {
+        for node in chosen.owned_resources(client, &address, output).await? {
+            // The object may be gone by now, or be a Secret, which the agent does not show.
+            let found = client.find(&path(&node)).await?.unwrap_or_default();
+            objects.extend(view::items(&found, &["items"]).filter_map(shown));
+        }
+    }
     if objects.is_empty() {
+        listed?;
         let what = options.resource_name.as_deref().unwrap_or(&options.kind);
         return Err(Failure::new(format!("Resource '{what}' not found in the cluster")).into());
     }

@@ -5,13 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
 
-use crate::view;
+use crate::{output::Output, view};
 
 /// One row of the printed resource tree.
 pub(super) struct Line<'a> {
     /// The branch characters printed before the node, such as `│ └─`.
     pub(super) branch: String,
     pub(super) node: &'a Value,
+}
+
+/// Prints the reasons why a resource tree may lack nodes.
+pub(super) fn print_warnings(tree: &Value, output: &mut Output) {
+    for warning in view::items(tree, &["warnings"]).filter_map(Value::as_str) {
+        output.print_message(format!("Warning: the tree may be incomplete: {warning}"));
+    }
 }
 
 /// Returns the rows of the tree in print order. A node whose parent is not in `nodes` becomes a root.

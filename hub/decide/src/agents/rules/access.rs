@@ -82,7 +82,12 @@ impl ProjectAccess {
         }
         match request {
             AskRequest::Logs { query, .. } | AskRequest::SearchLogs { query, .. } => {
-                self.check_object(&query.object, reported)?;
+                // A filter with an unknown kind, such as StatefulSet without its group, only narrows the permitted Pods.
+                let ResourceKey { group, kind, namespace, .. } = &query.object;
+                let is_known = manifest::scope(group, kind).is_some() || reported.iter().any(|key| key.kind == *kind);
+                if is_known || !(group.is_empty() || namespace.is_empty()) {
+                    self.check_object(&query.object, reported)?;
+                }
                 let (kind, namespace) = ("Pod".to_owned(), query.object.namespace.clone());
                 self.check_object(&ResourceKey { kind, namespace, ..ResourceKey::default() }, reported)?;
             }

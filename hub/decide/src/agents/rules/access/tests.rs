@@ -63,6 +63,12 @@ fn every_request_passes_the_kind_and_namespace_rules() {
 }
 
 #[test]
+fn a_log_filter_may_name_a_kind_without_its_group() {
+    assert!(access().check(&logs(key("", "StatefulSet", "")), &[]).is_ok());
+    assert!(access().check(&logs(key("", "StatefulSet", "bank")), &[]).is_err());
+}
+
+#[test]
 fn logs_need_the_kind_pod() {
     let mut access = access();
     access.permitted.namespace_allow = Some(vec![KindPattern { group: "apps".into(), kind: "*".into() }]);
