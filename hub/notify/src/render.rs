@@ -129,7 +129,7 @@ impl Settings {
         prefix.is_some_and(|prefix| label.starts_with(&format!("{prefix}/")))
     }
 
-    /// Renders all parts of a notification's templates, without a service.
+    /// Renders all parts of a notification's templates, as the configured services would receive them.
     ///
     /// # Errors
     /// The settings lack a template, or a template fails.
@@ -142,7 +142,11 @@ impl Settings {
         let found = self.find_templates(&notification.templates).map_err(PrepareError::Settings)?;
         let mut renderer = GoRenderer::new(self, notification, &notification.destination, now, repository)?;
         let application = notification.variables.get("app").unwrap_or(&Value::Null);
-        services::preview(&templates(&found), application, &mut renderer).map_err(|error| renderer.explain(&error))
+        let configured: Vec<&Service> =
+            self.service_names().filter_map(|name| self.service(name)).map(Arc::as_ref).collect();
+        let is_built_in = found.iter().any(|template| template.is_built_in);
+        services::preview(&configured, &templates(&found), is_built_in, application, &mut renderer)
+            .map_err(|error| renderer.explain(&error))
     }
 }
 

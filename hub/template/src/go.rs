@@ -47,7 +47,7 @@ pub use self::{
     call::Call,
     entries::{Entries, Iter},
     function::{Arguments, Body, Function, Functions, Signature, Type},
-    printed::PrintedAction,
+    printed::{PrintedAction, WatchedCall},
     session::{Drawn, Draws, Objects, Session, TimeAndSeed},
     text::Text,
     value::{Element, GoSlice, Map, NamedMap, Object, Value, Width},

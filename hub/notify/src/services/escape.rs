@@ -3,9 +3,8 @@
 //! Many Argo CD templates escape values themselves, with `js`, `toJson` or `replace`. Their output must stay as it is,
 //! so each function here first determines whether a value still needs escaping.
 
+mod manual;
 mod structured;
-
-use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -21,11 +20,19 @@ use super::markup::{Markup, Role, Segment};
 type FunctionNames = &'static [&'static str];
 
 const QUERY_ENCODERS: FunctionNames = &["urlquery", "QueryEscape"];
-const JSON_WRITERS: FunctionNames =
-    &["toJson", "toRawJson", "toPrettyJson", "mustToJson", "mustToRawJson", "mustToPrettyJson", "quote", "printf"];
-const STRING_ESCAPERS: FunctionNames = &["js", "replace", "ReplaceAll", "regexReplaceAll"];
+const JSON_ENCODERS: FunctionNames =
+    &["toJson", "toRawJson", "toPrettyJson", "mustToJson", "mustToRawJson", "mustToPrettyJson", "quote", "js"];
+const CONCATENATORS: FunctionNames = &["join", "print", "printf", "println", "cat"];
+const REPLACERS: FunctionNames = &[
+    "replace",
+    "ReplaceAll",
+    "regexReplaceAll",
+    "mustRegexReplaceAll",
+    "regexReplaceAllLiteral",
+    "mustRegexReplaceAllLiteral",
+];
 const INDENTERS: FunctionNames = &["indent", "nindent"];
-const WATCHED: &[FunctionNames] = &[&[RAW], QUERY_ENCODERS, JSON_WRITERS, STRING_ESCAPERS, INDENTERS];
+const WATCHED: &[FunctionNames] = &[&[RAW], QUERY_ENCODERS, JSON_ENCODERS, CONCATENATORS, REPLACERS, INDENTERS];
 
 /// The output of a Go template.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,7 +52,7 @@ pub(super) enum Format {
     JsonObject,
     /// A YAML list of objects, which is converted to JSON.
     YamlList,
-    /// JSON if it can be parsed as JSON, and otherwise text.
+    /// A form if the service declares one, JSON if it can be parsed as JSON, and otherwise text.
     RequestBody,
     UrlPath,
 }
@@ -120,42 +127,45 @@ impl Rendered {
 
     /// Returns the output with its values escaped for `markup`.
     pub(super) fn to_markup(&self, markup: Markup) -> String {
-        let segment = |piece| Segment { text: Cow::Borrowed(Piece::text(piece)), role: Piece::role(piece) };
-        markup.join(&self.pieces().into_iter().map(segment).collect::<Vec<_>>())
+        markup.join(&self.pieces().into_iter().flat_map(Piece::segments).collect::<Vec<Segment<'_>>>())
     }
 
-    /// Returns the output in `format`, or `None` if it is invalid even after escaping. `source` is the template, `field`
-    /// is its name in the part for a service, and `service` is the markup of that service.
-    pub(super) fn escape(self, source: &str, format: Format, service: Markup, field: &str) -> Option<String> {
+    /// Returns whether the template's own text starts like a form. Some webhooks declare a form and send JSON.
+    fn is_form(&self) -> bool {
+        let literals = self.pieces().into_iter().filter(|piece| matches!(piece, Piece::Literal(_)));
+        let own: String = literals.map(Piece::text).collect();
+        let first_name = own.trim_start().split_once('=').map(|(name, _)| name);
+        first_name.is_some_and(|name| !name.contains([' ', '"']))
+    }
+
+    /// Returns the output in `format`, or `None` if it is invalid even after escaping. `field` is the template's name in
+    /// the part for a service, and `service` is the markup of that service.
+    pub(super) fn escape(self, format: Format, service: Markup, field: &str) -> Option<String> {
         let is_valid: fn(&str) -> bool = match format {
             Format::Text => return Some(self.text),
             Format::Markup => return Some(self.to_markup(service)),
             Format::UrlPath => return Some(self.to_markup(Markup::Url)),
-            Format::RequestBody => return Some(self.to_json(source, is_json_stream).unwrap_or(self).text),
+            Format::RequestBody if service == Markup::Form && self.is_form() => return Some(self.to_markup(service)),
+            Format::RequestBody => return Some(self.to_json(is_json_stream).unwrap_or(self).text),
             _ if self.text.trim().is_empty() => return Some(String::new()),
             Format::YamlList => return structured::yaml_to_json(&self, service, field),
             Format::JsonList => |text| parse_json(text).is_some_and(|list| is_object_list(&list)),
             Format::JsonObject => |text| parse_json(text).is_some_and(|value| value.is_object()),
         };
-        structured::escape_in_json(self.to_json(source, is_valid)?, service, field)
+        structured::escape_in_json(self.to_json(is_valid)?, service, field)
     }
 
-    fn to_json(&self, source: &str, is_valid: fn(&str) -> bool) -> Option<Self> {
-        let raw = self.clone();
-        let candidates = match AuthorEscaping::of(source) {
-            AuthorEscaping::None => [self.escape_json_strings(escape_json), raw],
-            AuthorEscaping::Values => [self.escape_json_strings(escape_json_once), raw],
-            AuthorEscaping::Structure => [raw, self.escape_json_strings(escape_json_once)],
-        };
-        candidates.into_iter().find(|json| is_valid(&json.text))
+    fn to_json(&self, is_valid: fn(&str) -> bool) -> Option<Self> {
+        let escaped = [true, false].into_iter().map(|keeps_structure| self.escape_json_strings(keeps_structure));
+        escaped.chain([self.clone()]).find(|json| is_valid(&json.text))
     }
 
-    /// Applies `escape` to each value that is printed inside a JSON string.
-    fn escape_json_strings(&self, escape: fn(&str) -> String) -> Self {
+    /// Escapes each value that is printed inside a JSON string.
+    fn escape_json_strings(&self, keeps_structure: bool) -> Self {
         let (mut in_string, mut after_backslash) = (false, false);
         self.map(|piece| {
             let text = match piece {
-                Piece::Printed(text, _) if in_string => escape(text),
+                Piece::Printed(..) if in_string => piece.to_json_content(keeps_structure),
                 Piece::Printed(text, _) | Piece::Literal(text) => text.to_owned(),
             };
             for byte in text.bytes() {
@@ -164,37 +174,6 @@ impl Rendered {
             }
             text
         })
-    }
-}
-
-/// How much JSON syntax the actions of a template produce on purpose.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum AuthorEscaping {
-    None,
-    /// An action escapes its value, as `{{js .x}}` does.
-    Values,
-    /// An action prints quotation marks of its own, as `"{{join "\",\"" .x}}"` does.
-    Structure,
-}
-
-impl AuthorEscaping {
-    fn of(source: &str) -> Self {
-        let actions = source.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0));
-        let levels = actions.map(|action| {
-            let words = || action.split(|character: char| !character.is_alphanumeric() && character != '.');
-            let has_quote = action.contains("\\\"") || action.contains('`');
-            if has_quote && words().any(|word| matches!(word, "join" | "print" | "printf")) {
-                Self::Structure
-            } else if has_quote
-                || action.contains('\\')
-                || words().any(|word| word == "js" || JSON_WRITERS.contains(&word))
-            {
-                Self::Values
-            } else {
-                Self::None
-            }
-        });
-        levels.max().unwrap_or(Self::None)
     }
 }
 
@@ -212,8 +191,9 @@ fn is_json_stream(text: &str) -> bool {
         && serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().all(|value| value.is_ok())
 }
 
-fn is_json_string_content(text: &str) -> bool {
-    serde_json::from_str::<String>(&format!("\"{text}\"")).is_ok()
+/// Decodes the content of a JSON string.
+fn decode_json(text: &str) -> Option<String> {
+    serde_json::from_str(&format!("\"{text}\"")).ok()
 }
 
 fn escape_json(text: &str) -> String {
@@ -224,5 +204,5 @@ fn escape_json(text: &str) -> String {
 /// Escapes `text` unless it is escaped already. Go's `js` also escapes apostrophes, which JSON does not allow.
 fn escape_json_once(text: &str) -> String {
     let candidates = [text.to_owned(), text.replace("\\'", "'")];
-    candidates.into_iter().find(|text| is_json_string_content(text)).unwrap_or_else(|| escape_json(text))
+    candidates.into_iter().find(|text| decode_json(text).is_some()).unwrap_or_else(|| escape_json(text))
 }

@@ -26,7 +26,7 @@ pub(super) enum Role {
     /// The template's own text, or a value that it has requested unchanged.
     Markup,
     Value,
-    /// A value in which a `+` stands for a space.
+    /// A value that is percent-encoded, and in which a `+` stands for a space.
     QueryEncodedValue,
 }
 
@@ -36,6 +36,8 @@ pub(super) enum Markup {
     Plain,
     Html,
     Url,
+    /// A body of the type `application/x-www-form-urlencoded`.
+    Form,
     Slack,
     Mattermost,
     Teams,
@@ -56,7 +58,7 @@ pub(super) struct FieldPlace<'a> {
     pub(super) name: &'a str,
 }
 
-/// The place of a value in Markdown.
+/// The place of a value in Markdown, or in Slack's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Place {
     #[default]
@@ -69,11 +71,33 @@ enum Place {
     LinkTarget,
 }
 
+/// The place of a character in an HTTP URL that is a part of a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum UrlPart {
+    Outside,
+    Host,
+    /// The path, query or fragment.
+    Path,
+}
+
+impl UrlPart {
+    /// Returns the place of `character`, which follows `output`.
+    fn of_next(self, output: &str, character: char) -> Self {
+        let is_in = |others: &str| character.is_alphanumeric() || others.contains(character);
+        match self {
+            Self::Outside if is_in("") && (output.ends_with("https://") || output.ends_with("http://")) => Self::Host,
+            Self::Host if matches!(character, '/' | '?' | '#') => Self::Path,
+            Self::Host if is_in("-._:@%") => Self::Host,
+            Self::Path if is_in("-._~:/?#@!$&'+,;=%") => Self::Path,
+            Self::Outside | Self::Host | Self::Path => Self::Outside,
+        }
+    }
+}
+
 impl Markup {
-    /// Returns the markup of a service's `message`.
-    pub(super) const fn of_service(kind: ServiceKind, sends_html: bool) -> Self {
+    /// Returns the markup of a service's `message`, unless its settings select another.
+    pub(super) const fn of_kind(kind: ServiceKind) -> Self {
         match kind {
-            ServiceKind::Email if sends_html => Self::Html,
             ServiceKind::GoogleChat => Self::GoogleChat,
             ServiceKind::Mattermost => Self::Mattermost,
             ServiceKind::Slack => Self::Slack,
@@ -108,20 +132,41 @@ impl Markup {
 
     /// Joins the segments, and escapes the values among them.
     pub(super) fn join(self, segments: &[Segment<'_>]) -> String {
-        let (mut output, mut place, mut in_query) = (String::new(), Place::Text, false);
+        let (mut output, mut place, mut url) = (String::new(), Place::Text, UrlPart::Outside);
+        let mut in_query = self == Self::Form;
         for Segment { text, role } in segments {
             if *role == Role::Markup {
                 place = place.after(text, self);
                 in_query |= text.contains('?');
-                output.push_str(text);
+                for character in text.chars() {
+                    url = url.of_next(&output, character);
+                    output.push(character);
+                }
                 continue;
             }
             for (index, character) in text.char_indices() {
                 let rest = text.get(index..).unwrap_or_default();
+                // Only the template can end the URL of a Slack link.
+                let in_slack_url = self == Self::Slack && place == Place::LinkTarget && url != UrlPart::Outside;
+                if !in_slack_url {
+                    url = url.of_next(&output, character);
+                }
+                let in_bare_url = url == UrlPart::Path && place != Place::LinkTarget;
                 match self {
                     Self::Plain => output.push(character),
+                    Self::Slack if in_slack_url => push_slack_url(&mut output, character, rest),
+                    // A zero-width space would break the URL, and Mattermost finds mentions even there.
+                    Self::Slack | Self::Mattermost | Self::Telegram | Self::TelegramPlain
+                        if in_bare_url && starts_mention(&output, character) =>
+                    {
+                        push_encoded(&mut output, character);
+                    }
+                    // A backslash would become a part of the URL.
+                    Self::Mattermost | Self::Teams if in_bare_url && matches!(character, '_' | '~') => {
+                        output.push(character);
+                    }
                     Self::Html | Self::Slack => push_html(&mut output, character, rest, self),
-                    Self::Url => push_url(&mut output, character, rest, in_query, *role),
+                    Self::Url | Self::Form => push_url(&mut output, character, rest, in_query, *role),
                     Self::Mattermost | Self::Teams => push_markdown(&mut output, character, rest, place, self),
                     Self::Telegram => push_telegram(&mut output, character, rest, place),
                     Self::TelegramPlain => push_unmentioned(&mut output, character),
@@ -145,6 +190,13 @@ impl Place {
                 length = text.len() - text.trim_start_matches('`').len();
             }
             self = match (self, character) {
+                (_, '<') if markup == Markup::Slack => Self::LinkTarget,
+                (_, '|' | '>' | ' ' | '\n') if markup == Markup::Slack => Self::Text,
+                _ if markup == Markup::Slack => self,
+                (Self::LinkLabel, '\\') if !is_telegram && text.starts_with("\\]") => {
+                    length += 1;
+                    self
+                }
                 (Self::Text, '\\') if text.get(1..).is_some_and(|rest| rest.starts_with(['`', '[', '*', '_'])) => {
                     length += 1;
                     self
@@ -165,11 +217,16 @@ impl Place {
     }
 }
 
-/// Appends a character, and ends the mention that it would start. The `@` of a mail address or a digest starts none.
+/// Returns whether `character` starts a mention after `output`. The `@` of a mail address or a digest starts none.
+fn starts_mention(output: &str, character: char) -> bool {
+    character == '@' && !output.ends_with(|last: char| last.is_ascii_alphanumeric())
+}
+
+/// Appends a character, and ends the mention that it would start.
 fn push_unmentioned(output: &mut String, character: char) {
-    let starts_mention = character == '@' && !output.ends_with(|last: char| last.is_ascii_alphanumeric());
+    let is_mention = starts_mention(output, character);
     output.push(character);
-    output.extend(starts_mention.then_some(ZERO_WIDTH_SPACE));
+    output.extend(is_mention.then_some(ZERO_WIDTH_SPACE));
 }
 
 fn starts_with_reference(rest: &str) -> bool {
@@ -190,13 +247,23 @@ fn push_html(output: &mut String, character: char, rest: &str, markup: Markup) {
     }
 }
 
-/// Appends a character of a URL's path or query. Slashes and percent-encoded bytes are kept, because templates print
-/// repository names and encoded values.
+/// Appends a character of the URL in Slack's `<URL|label>`.
+fn push_slack_url(output: &mut String, character: char, rest: &str) {
+    match character {
+        '@' => output.push(character),
+        _ if character == '|' || character.is_whitespace() => push_encoded(output, character),
+        _ => push_html(output, character, rest, Markup::Slack),
+    }
+}
+
+/// Appends a character of a URL's path or query, or of a form. A path keeps slashes and percent-encoded bytes, because
+/// templates print repository names and the paths of other URLs.
 fn push_url(output: &mut String, character: char, rest: &str, in_query: bool, role: Role) {
     let is_kept = match character {
         '/' | ':' | '@' | ',' => true,
         '&' | '=' => !in_query,
         '+' => role == Role::QueryEncodedValue,
+        '%' if in_query && role != Role::QueryEncodedValue => false,
         '%' => rest.get(1..3).is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit())),
         _ => false,
     };

@@ -14,6 +14,7 @@ use super::{
     googlechat::{self, GoogleChat},
     grafana::{self, Grafana},
     kind::ServiceKind,
+    markup::Markup,
     mattermost::{self, Mattermost},
     message::truncate,
     opsgenie::{self, Opsgenie},
@@ -215,8 +216,13 @@ impl Service {
         matches!(&self.settings, Settings::Github(github) if !github.ignores_rate_limits)
     }
 
-    pub(super) fn sends_html(&self) -> bool {
-        matches!(&self.settings, Settings::Email(email) if email.is_html)
+    /// Returns the markup in which the service reads a message.
+    pub(super) fn markup(&self) -> Markup {
+        match &self.settings {
+            Settings::Email(email) if email.is_html => Markup::Html,
+            Settings::Webhook(webhook) if webhook.sends_form() => Markup::Form,
+            _ => Markup::of_kind(self.kind),
+        }
     }
 
     /// Returns `reason` as one line of limited length, without credentials and other values of the Secret.

@@ -107,27 +107,11 @@ pub fn compose(
     renderer: &mut dyn Renderer,
 ) -> Result<Message, ComposeError> {
     let kind = service.kind();
-    let mut composer = Composer { renderer, is_html: service.sends_html(), markup: Markup::Plain, invalid: Vec::new() };
-    let part = composer.merge_parts(templates, kind, service.name(), app)?;
-    let (source, rendered) = composer.last_message(templates)?;
-    let mut message = Message { part, ..Message::default() };
-    let markup = Markup::of_service(kind, composer.is_html);
-    // These two services send built-in messages as plain text, so they get both forms.
-    message.text = match markup {
-        Markup::Html => {
-            message.part.insert(email::HTML_MESSAGE.to_owned(), rendered.to_markup(markup).into());
-            rendered.text
-        }
-        Markup::Telegram => {
-            message.part.insert(telegram::MARKDOWN_MESSAGE.to_owned(), rendered.to_markup(markup).into());
-            rendered.to_markup(Markup::TelegramPlain)
-        }
-        // A webhook without a part sends the message as its body.
-        _ if kind == ServiceKind::Webhook => {
-            rendered.escape(source, Format::RequestBody, markup, "message").unwrap_or_default()
-        }
-        _ => rendered.to_markup(markup),
-    };
+    let mut composer = Composer { renderer, markup: service.markup(), invalid: Vec::new() };
+    let mut part = composer.merge_parts(templates, kind, service.name(), app)?;
+    let (text, marked_up) = escape_message(composer.last_message(templates)?, service);
+    part.extend(marked_up.map(|(key, text)| (key.to_owned(), Value::from(text))));
+    let mut message = Message { text, part, ..Message::default() };
     if let Some(error) = composer.invalid.first()
         && (message.text.is_empty() || !kind.accepts_digest())
     {
@@ -137,29 +121,79 @@ pub fn compose(
     Ok(message)
 }
 
-/// Renders and merges the message and the parts for all services, in the structure of a template.
+/// Returns the `message` for `service`. HTML mail and Telegram send built-in messages as plain text, so they also get
+/// the form with markup, and its key in the message's part.
+fn escape_message(rendered: Rendered, service: &Service) -> (String, Option<(&'static str, String)>) {
+    match service.markup() {
+        markup @ Markup::Html => (rendered.text.clone(), Some((email::HTML_MESSAGE, rendered.to_markup(markup)))),
+        markup @ Markup::Telegram => {
+            (rendered.to_markup(Markup::TelegramPlain), Some((telegram::MARKDOWN_MESSAGE, rendered.to_markup(markup))))
+        }
+        // A webhook without a part sends the message as its body.
+        markup if service.kind() == ServiceKind::Webhook => {
+            (rendered.escape(Format::RequestBody, markup, "message").unwrap_or_default(), None)
+        }
+        markup => (rendered.to_markup(markup), None),
+    }
+}
+
+/// Renders and merges the message and the parts for all types of service, in the structure of a template. Values are
+/// escaped as they are for the configured `services`.
+///
+/// If those services get different messages, `messages` lists them by name in place of `message`. A service whose part
+/// differs from that of the first service of its type has the key `TYPE.NAME`.
 ///
 /// # Errors
 /// Fails if a Go template fails, or if a field is not valid JSON or YAML.
-pub fn preview(templates: &[&Template], app: &Value, renderer: &mut dyn Renderer) -> Result<Value, ComposeError> {
-    let mut composer = Composer { renderer, is_html: false, markup: Markup::Plain, invalid: Vec::new() };
-    let mut merged = Map::new();
-    merged.insert("message".to_owned(), composer.last_message(templates)?.1.text.into());
+pub fn preview(
+    services: &[&Service],
+    templates: &[&Template],
+    is_built_in: bool,
+    app: &Value,
+    renderer: &mut dyn Renderer,
+) -> Result<Value, ComposeError> {
+    let mut composer = Composer { renderer, markup: Markup::Plain, invalid: Vec::new() };
+    let rendered = composer.last_message(templates)?;
+    let mut merged = Map::from_iter([preview_message(services, rendered, is_built_in)]);
     for kind in ServiceKind::ALL {
-        let parts = templates.iter().filter_map(|template| template.fields.get(kind.as_str())?.as_object());
-        let part = if kind == ServiceKind::Webhook {
+        let configured = || services.iter().filter(|service| service.kind() == kind);
+        let mut merge = |service: Option<&&Service>, name: &str| {
+            composer.markup = service.map_or_else(|| Markup::of_kind(kind), |service| service.markup());
+            composer.merge_parts(templates, kind, name, app).map(Value::Object)
+        };
+        if kind == ServiceKind::Webhook {
+            let parts = templates.iter().filter_map(|template| template.fields.get(kind.as_str())?.as_object());
             let mut by_name = Map::new();
             for name in parts.flat_map(Map::keys) {
-                by_name.insert(name.clone(), composer.merge_parts(templates, kind, name, app)?.into());
+                by_name.insert(name.clone(), merge(configured().find(|service| service.name() == name), name)?);
             }
-            by_name
-        } else {
-            composer.merge_parts(templates, kind, "", app)?
-        };
-        merged.insert(kind.as_str().to_owned(), part.into());
+            merged.insert(kind.as_str().to_owned(), by_name.into());
+            continue;
+        }
+        let first = configured().next();
+        merged.insert(kind.as_str().to_owned(), merge(first, "")?);
+        for service in configured().filter(|service| first.is_some_and(|first| first.markup() != service.markup())) {
+            merged.insert(join_path(kind.as_str(), service.name()), merge(Some(service), "")?);
+        }
     }
     merged.retain(|_, value| !is_empty(value));
     composer.invalid.into_iter().next().map_or(Ok(Value::Object(merged)), Err)
+}
+
+/// Returns the key and the value of the message in a preview.
+fn preview_message(services: &[&Service], rendered: Rendered, is_built_in: bool) -> (String, Value) {
+    let mut by_name = Map::new();
+    for service in services {
+        let (plain, marked_up) = escape_message(rendered.clone(), service);
+        let text = marked_up.filter(|_| !is_built_in).map_or(plain, |(_, text)| text);
+        by_name.insert(service.name().to_owned(), text.into());
+    }
+    let first = by_name.values().next().cloned().unwrap_or_else(|| rendered.text.into());
+    if by_name.values().all(|text| *text == first) {
+        ("message".to_owned(), first)
+    } else {
+        ("messages".to_owned(), by_name.into())
+    }
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -168,7 +202,6 @@ fn is_empty(value: &Value) -> bool {
 
 struct Composer<'a> {
     renderer: &'a mut dyn Renderer,
-    is_html: bool,
     /// The markup of the service whose parts are being merged.
     markup: Markup,
     /// The fields that did not render to valid JSON or YAML.
@@ -176,14 +209,13 @@ struct Composer<'a> {
 }
 
 impl Composer<'_> {
-    /// Returns the source and the output of the last `message` whose output is not empty.
-    fn last_message<'t>(&mut self, templates: &[&'t Template]) -> Result<(&'t str, Rendered), ComposeError> {
-        let mut last = ("", Rendered::default());
+    /// Returns the output of the last `message` whose output is not empty.
+    fn last_message(&mut self, templates: &[&Template]) -> Result<Rendered, ComposeError> {
+        let mut last = Rendered::default();
         for template in templates {
-            let source = template.fields.text("message");
-            let rendered = self.execute(template, "message", source)?;
+            let rendered = self.execute(template, "message", template.fields.text("message"))?;
             if !rendered.text.is_empty() {
-                last = (source, rendered);
+                last = rendered;
             }
         }
         Ok(last)
@@ -196,7 +228,6 @@ impl Composer<'_> {
         service: &str,
         app: &Value,
     ) -> Result<Map<String, Value>, ComposeError> {
-        self.markup = Markup::of_service(kind, self.is_html);
         let mut merged = Map::new();
         for template in templates {
             let Some((part, path, table)) = template.part(kind, service) else { continue };
@@ -240,7 +271,7 @@ impl Composer<'_> {
         match (value, shape) {
             (Value::String(source), Shape::Template(format)) => {
                 let field = path.rsplit('.').next().unwrap_or_default();
-                let text = self.execute(template, path, source)?.escape(source, format, self.markup, field);
+                let text = self.execute(template, path, source)?.escape(format, self.markup, field);
                 if text.is_none() {
                     self.invalid.push(error(template, path, format!("the output is not {}", describe(format))));
                 }

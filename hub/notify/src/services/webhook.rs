@@ -55,6 +55,13 @@ impl Webhook {
         Ok(Self { url: settings.url("url", None)?, headers, retry: read_retry_policy(settings)? })
     }
 
+    /// Returns whether the configured `Content-Type` is that of a form.
+    pub(super) fn sends_form(&self) -> bool {
+        let header = self.headers.iter().rfind(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+        let media_type = header.and_then(|(_, value)| value.split(';').next()).unwrap_or_default();
+        media_type.trim().eq_ignore_ascii_case("application/x-www-form-urlencoded")
+    }
+
     pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
         let part = &delivery.message.part;
         let method = part.non_empty("method").unwrap_or("GET");

@@ -5,7 +5,7 @@ use super::{
     Error, MissingKey, Templates,
     format::display,
     number::Number,
-    printed::{PrintedAction, Recorder},
+    printed::{Origin, PrintedAction, Recorder},
     quote::quoted,
     session::Session,
     text::{Text, lossy},
@@ -175,6 +175,21 @@ impl<'t> Executor<'t> {
         }
     }
 
+    fn record_argument(&mut self, pipe: &Pipe, value: &Value) -> Option<Origin> {
+        Some(self.recorder.as_mut()?.record_argument(&self.tree.parsed, pipe, value))
+    }
+
+    /// Executes statements with a new dot. `None` is a dot whose origin is unknown.
+    fn statements_with(&mut self, dot: &Operand, origin: Option<Origin>, statements: Span) -> Result<Flow, Error> {
+        let Some(recorder) = &mut self.recorder else { return self.statements(dot, statements) };
+        let outer = std::mem::replace(&mut recorder.dot, origin.unwrap_or_default());
+        let flow = self.statements(dot, statements);
+        if let Some(recorder) = &mut self.recorder {
+            recorder.dot = outer;
+        }
+        flow
+    }
+
     fn print(&mut self, value: &Value) -> Result<(), Error> {
         match value {
             Value::Missing | Value::Nil => self.write(b"<no value>"),
@@ -190,12 +205,14 @@ impl<'t> Executor<'t> {
         let mark = self.variables.len();
         for Arm { pipe, body } in self.parsed().arms(branches.arms) {
             let value = self.pipeline(dot, pipe)?;
-            self.forget_origins(pipe);
             if value.value.is_true() {
-                let flow = self.statements(if with { &value } else { dot }, *body)?;
+                let origin = self.record_argument(pipe, &value.value);
+                let flow = if with { self.statements_with(&value, origin, *body) } else { self.statements(dot, *body) };
+                self.forget_origins(pipe);
                 self.variables.truncate(mark);
-                return Ok(flow);
+                return flow;
             }
+            self.forget_origins(pipe);
         }
         let flow = self.statements(dot, branches.otherwise)?;
         self.variables.truncate(mark);
@@ -256,7 +273,7 @@ impl<'t> Executor<'t> {
                     self.set_element(range, parsed.text(*second), 1, element.clone())?;
                 }
             }
-            let flow = self.statements(&element, range.body)?;
+            let flow = self.statements_with(&element, None, range.body)?;
             self.variables.truncate(mark);
             if matches!(flow, Flow::Break) {
                 break;
@@ -299,10 +316,11 @@ impl<'t> Executor<'t> {
             Some(pipe) => self.pipeline(dot, pipe)?,
             None => Value::Missing.into(),
         };
+        let origin = invocation.pipe.as_ref().and_then(|pipe| self.record_argument(pipe, &data.value));
         let outer = (std::mem::replace(&mut self.tree, tree), self.base);
         self.base = self.variables.len();
         self.variables.push(("$", data.clone()));
-        self.statements(&data, tree.root)?;
+        self.statements_with(&data, origin, tree.root)?;
         self.variables.truncate(self.base);
         (self.tree, self.base) = outer;
         Ok(())

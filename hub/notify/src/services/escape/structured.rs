@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use serde_json::{Map, Value};
 use windlass_formats::yaml;
 
-use super::{INDENTERS, JSON_WRITERS, Piece, Rendered, STRING_ESCAPERS, is_object_list, parse_json};
+use super::{INDENTERS, JSON_ENCODERS, Piece, REPLACERS, Rendered, decode_json, is_object_list, parse_json};
 use crate::services::markup::{FieldPlace, Markup, Role, Segment};
 
 /// The private-use character on both sides of a placeholder's number.
@@ -19,17 +19,22 @@ const PLACEHOLDER: char = '\u{f8f0}';
 struct Placeholders(Vec<Segment<'static>>);
 
 impl Placeholders {
-    fn add(&mut self, text: String, role: Role) -> String {
-        self.0.push(Segment { text: Cow::Owned(text), role });
+    /// Returns the placeholders for `text`, which is a decoded part of `piece`.
+    fn add(&mut self, text: &str, piece: Piece<'_>) -> String {
+        piece.decoded_segments(text).iter().map(|segment| self.add_segment(&segment.text, segment.role)).collect()
+    }
+
+    fn add_segment(&mut self, text: &str, role: Role) -> String {
+        self.0.push(Segment { text: Cow::Owned(text.to_owned()), role });
         format!("{PLACEHOLDER}{}{PLACEHOLDER}", self.0.len() - 1)
     }
 
     /// Replaces the strings in a printed JSON value, and leaves its keys.
-    fn add_strings(&mut self, value: &mut Value, role: Role) {
+    fn add_strings(&mut self, value: &mut Value, piece: Piece<'_>) {
         match value {
-            Value::String(text) => *text = self.add(std::mem::take(text), role),
-            Value::Array(items) => items.iter_mut().for_each(|item| self.add_strings(item, role)),
-            Value::Object(entries) => entries.values_mut().for_each(|item| self.add_strings(item, role)),
+            Value::String(text) => *text = self.add(text, piece),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.add_strings(item, piece)),
+            Value::Object(entries) => entries.values_mut().for_each(|item| self.add_strings(item, piece)),
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
     }
@@ -81,10 +86,15 @@ pub(super) fn escape_in_json(json: Rendered, service: Markup, field: &str) -> Op
     let (mut pending, mut in_string, mut after_backslash) = (String::new(), false, false);
     for piece in json.pieces() {
         // An escape sequence that two pieces share belongs to the value.
-        let role = if pending.is_empty() { piece.role() } else { Role::Value };
+        let is_shared = !pending.is_empty();
         let mut flush = |pending: &mut String, masked: &mut String| {
-            if let Ok(text) = serde_json::from_str::<String>(&format!("\"{pending}\"")) {
-                masked.push_str(&placeholders.add(text, role));
+            if let Some(text) = decode_json(pending) {
+                let added = if is_shared {
+                    placeholders.add_segment(&text, Role::Value)
+                } else {
+                    placeholders.add(&text, piece)
+                };
+                masked.push_str(&added);
                 pending.clear();
             }
         };
@@ -116,23 +126,25 @@ pub(super) fn yaml_to_json(rendered: &Rendered, service: Markup, field: &str) ->
     for piece in rendered.pieces() {
         let (text, role) = (piece.text(), piece.role());
         let is_plain = text.chars().all(|character| character.is_alphanumeric() || "-_./ ".contains(character));
+        let may_be_json =
+            (piece.uses(JSON_ENCODERS) && !piece.uses(&["js"])) || piece.uses(&["printf"]) || role == Role::Markup;
         if is_plain || matches!(piece, Piece::Literal(_)) {
             masked.push_str(text);
-        } else if let Some(mut json) = parse_json(text).filter(|_| piece.uses(JSON_WRITERS) || role == Role::Markup) {
-            placeholders.add_strings(&mut json, role);
+        } else if let Some(mut json) = parse_json(text).filter(|_| may_be_json) {
+            placeholders.add_strings(&mut json, piece);
             masked.push_str(&json.to_string());
         } else if piece.uses(INDENTERS) && masked.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']) {
             for line in text.split_inclusive('\n') {
                 let (content, indented) = (line.trim(), line.trim_start());
                 masked.push_str(line.strip_suffix(indented).unwrap_or_default());
-                masked.extend((!content.is_empty()).then(|| placeholders.add(content.to_owned(), role)));
+                masked.extend((!content.is_empty()).then(|| placeholders.add(content, piece)));
                 masked.push_str(indented.strip_prefix(content).unwrap_or_default());
             }
         } else {
             // The template has escaped the value for a string in double quotes.
-            let decoded = serde_json::from_str::<String>(&format!("\"{text}\"")).ok();
-            let decoded = decoded.filter(|_| piece.uses(STRING_ESCAPERS) && text.contains("\\\""));
-            masked.push_str(&placeholders.add(decoded.unwrap_or_else(|| text.to_owned()), role));
+            let is_escaped = (piece.uses(REPLACERS) || piece.uses(&["js"])) && text.contains("\\\"");
+            let decoded = decode_json(text).filter(|_| is_escaped);
+            masked.push_str(&placeholders.add(decoded.as_deref().unwrap_or(text), piece));
         }
     }
     let parse = |text: &str| yaml::value(text).ok().filter(is_object_list);

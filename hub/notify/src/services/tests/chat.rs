@@ -81,7 +81,7 @@ fn preview_has_the_parts_of_all_services() {
     let value = json!({"message": "{{.n}}", "email": {"subject": "s{{.n}}"}, "webhook": {"h": {"body": "b{{.n}}"}}});
     let (template, app) = (Template::parse("t", &value).unwrap().value, json!({"n": "1"}));
     let expected = json!({"message": "1", "email": {"subject": "s1"}, "webhook": {"h": {"body": "b1", "path": ""}}});
-    assert_eq!(preview(&[&template], &app, &mut Variables(&app)).unwrap(), expected);
+    assert_eq!(preview(&[], &[&template], false, &app, &mut Variables(&app)).unwrap(), expected);
 }
 
 #[test]

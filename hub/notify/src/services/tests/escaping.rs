@@ -90,6 +90,59 @@ fn values_stay_text_in_every_style_of_yaml() {
     assert_eq!(card("- a: |-{{nindent 4 .e}}", "x: 1\ny"), json!([{"a": "x: 1\ny"}]));
 }
 
+#[test]
+fn each_action_decides_how_its_own_value_is_escaped_in_json() {
+    let path = r"C:\new\temp";
+    for (neighbor, expected) in [
+        (r#""{{printf "%.7s" .e}}""#, json!(r"C:\new\")),
+        ("{{toJson .e}}", json!(path)),
+        (r#""{{with js .e}}{{.}}{{end}}""#, json!(path)),
+        (r#""{{replace ":" "\\\"" .e}}""#, json!(r#"C"\new\temp"#)),
+        (r#""{{.e | replace "\\" "\\\\" | replace "\"" "\\\""}}""#, json!(path)),
+        (r#""{{printf "%s\\n%s" "a" "b"}}""#, json!("a\nb")),
+        (r#"["{{join "\",\"" (list 1 2)}}"]"#, json!(["1", "2"])),
+    ] {
+        let body = webhook_body(&[r#"{"path": "{{.e}}", "other": "#, neighbor, " }"].concat(), path);
+        assert_eq!(body.parse::<Value>().unwrap(), json!({"path": path, "other": expected}), "{neighbor}");
+    }
+}
+
+const FORM_HOOK: &str = "{url: 'https://hook.test', headers: [{name: Content-type, value: \
+    'application/x-www-form-urlencoded; charset=utf-8'}]}";
+
+#[test]
+fn values_are_encoded_once_in_forms_and_queries() {
+    let (hook, value) = (service("webhook", FORM_HOOK), "1.2+b &c=20%added");
+    let pairs = r#"{{define "u"}}{{.}}{{end}}a={{.e}}&b={{urlquery .e}}&c={{with urlquery .e}}{{.}}{{end}}"#.to_owned()
+        + r#"&d={{with $e := urlquery .e}}{{$e}}{{end}}&e={{template "u" urlquery .e}}&f={{replace " " "+" .e}}"#
+        + "&g={{with urlquery .e}}{{range list $.e}}{{.}}{{end}}{{end}}";
+    let template = json!({"webhook": {"ops": {"path": format!("?{pairs}"), "body": pairs}}});
+    let mut recorder = Recorder::default();
+    recorder.send(&hook, "", &message(&hook, template, &json!({"e": value})), None);
+    let mut expected = json!({"a": value, "b": value, "c": value, "d": value, "e": value, "g": value});
+    // A plus sign is the template's replacement for a space.
+    expected["f"] = value.replace('+', " ").into();
+    assert_eq!(recorder.form(0), expected);
+    assert_eq!(recorder.requests[0].url.split_once('?').unwrap().1, recorder.requests[0].body);
+
+    let json = message(&hook, json!({"message": r#"{"a": "b={{.e}}"}"#}), &json!({"e": value}));
+    assert_eq!(json.text.parse::<Value>().unwrap(), json!({"a": format!("b={value}")}));
+}
+
+#[test]
+fn a_preview_is_escaped_for_the_configured_services() {
+    let part = json!({"message": "{{.e}}", "email": {"body": "{{.e}}"}, "webhook": {"ops": {"body": "a={{.e}}"}}});
+    let (template, app) = (Template::parse("t", &part).unwrap().value, json!({"e": "<b>"}));
+    let shown = |services: &[&Service]| preview(services, &[&template], false, &app, &mut Variables(&app)).unwrap();
+    let settings = json!({"host": "mail.test", "port": 25, "from": "hub@mail.test", "html": true});
+    let mail = Service::parse("email", "mail", &settings).unwrap().value;
+    assert_eq!(shown(&[])["message"], "<b>");
+    assert_eq!(shown(&[&mail])["message"], "&lt;b&gt;");
+    let both = shown(&[&mail, &service("webhook", FORM_HOOK)]);
+    assert_eq!(both["messages"], json!({"mail": "&lt;b&gt;", "ops": "<b>"}));
+    assert_eq!([&both["email"]["body"], &both["webhook"]["ops"]["body"]], ["&lt;b&gt;", "a=%3Cb%3E"]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -108,10 +161,10 @@ proptest! {
         let action = |(start, end)| go::PrintedAction { range: start..end, ..go::PrintedAction::default() };
         let rendered = Rendered { text, actions: ranges.into_iter().map(action).collect() };
         for format in [Format::RequestBody, Format::Markup, Format::UrlPath] {
-            prop_assert!(rendered.clone().escape("", format, Markup::Telegram, "").is_some());
+            prop_assert!(rendered.clone().escape(format, Markup::Telegram, "").is_some());
         }
         for format in [Format::JsonList, Format::JsonObject, Format::YamlList] {
-            let json = rendered.clone().escape("", format, Markup::Slack, "attachments").filter(|json| !json.is_empty());
+            let json = rendered.clone().escape(format, Markup::Slack, "attachments").filter(|json| !json.is_empty());
             prop_assert!(json.is_none_or(|json| serde_json::from_str::<Value>(&json).is_ok()));
         }
     }

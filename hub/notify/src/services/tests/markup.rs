@@ -3,7 +3,10 @@
 use proptest::{prelude::*, test_runner::RngSeed};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use super::*;
+use super::{
+    super::{fields::Fields as _, markup::Markup},
+    *,
+};
 
 /// The fragments of which awkward text consists.
 const FRAGMENTS: &[&str] = &[
@@ -247,4 +250,61 @@ fn an_encoded_or_raw_value_stays_in_a_url() {
     let template = json!({"webhook": {"ops": {"path": r#"{{replace "/" "%2F" .v}}/{{raw .v}}"#}}});
     let sent = send("webhook", "url: https://hook.test", template, "a/b?c");
     assert_eq!(sent.calls(), ["GET https://hook.test/a%2Fb%3Fc/a/b?c"]);
+}
+
+fn escaped(markup: Markup, source: &str, value: &str) -> String {
+    Variables(&json!({"v": value})).render(source).unwrap().to_markup(markup)
+}
+
+#[test]
+fn a_literal_replacement_is_markup_and_the_rest_of_the_value_is_text() {
+    for markup in [Markup::Telegram, Markup::Mattermost, Markup::Teams] {
+        for source in [
+            r#"{{.v | replace "_" "\\_"}}"#,
+            r#"{{$new := "\\_"}}{{$v := replace "_" $new .v}}{{trunc 50 $v}}"#,
+            r#"{{regexReplaceAll "([_*])" .v "\\${1}"}}"#,
+        ] {
+            assert_eq!(escaped(markup, source, "new_cart *"), r"new\_cart \*", "{markup:?}: {source}");
+        }
+    }
+    for (markup, source, value, expected) in [
+        (Markup::Html, r#"{{.v | html | replace "\n" "<br>"}}"#, "a\n<br>", "a<br>&lt;br&gt;"),
+        (Markup::Html, r#"{{.v | replace "\"" "&quot;"}}"#, "\"<i>", "&quot;&lt;i&gt;"),
+        (Markup::Slack, r#"{{.v | replace "_" "-"}}"#, "a_<!channel>", "a-&lt;!channel&gt;"),
+        (Markup::Slack, r#"{{replace "a" .v "a"}}"#, "<!here>", "&lt;!here&gt;"),
+        (Markup::Slack, r#"{{regexReplaceAll "x(.)" .v "<$1>"}}"#, "<!here>", "&lt;!here&gt;"),
+        (Markup::Slack, r#"{{replace "a" "<!here>" "a "}}{{replace "_" "-" .v}}"#, "<!here>", "<!here> &lt;!here&gt;"),
+    ] {
+        assert_eq!(escaped(markup, source, value), expected, "{source}");
+    }
+}
+
+#[test]
+fn a_replacement_is_markup_in_json_unless_it_only_escapes_for_json() {
+    let chat = service("mattermost", "{apiURL: 'https://m.test', token: t}");
+    for (action, expected) in [
+        (r#""{{replace "_" "\\\\_" .v}}""#, r"a\_b\<"),
+        (r#"{{replace "_" "\\_" .v | toJson}}"#, r"a\_b\<"),
+        (r#""{{replace "<" "\\u003c" .v}}""#, r"a_b\<"),
+    ] {
+        let attachments = [r#"[{"text": "#, action, " }]"].concat();
+        let written = message(&chat, json!({"mattermost": {"attachments": attachments}}), &json!({"v": "a_b<"}));
+        assert_eq!(written.part.embedded_json("attachments").unwrap(), json!([{"text": expected}]), "{action}");
+    }
+}
+
+#[test]
+fn escaping_keeps_urls_working() {
+    let (azure, npm) = ("https://acme@dev.azure.test/shop/_git/~deploy", "https://npm.test/@acme/shop");
+    for markup in [Markup::Mattermost, Markup::Teams] {
+        assert_eq!(escaped(markup, "{{.v}}/commit", azure), format!("{azure}/commit"));
+        assert_eq!(escaped(markup, "https://a.test/{{.v}}", "_a _b_"), r"https://a.test/_a \_b\_");
+    }
+    assert_eq!(escaped(Markup::Slack, "<{{.v}}|pkg>", npm), format!("<{npm}|pkg>"));
+    assert_eq!(escaped(Markup::Slack, "<{{.v}}|pkg>", "@U1"), "<@\u{200b}U1|pkg>");
+    let link = escaped(Markup::Slack, "<https://a.test/{{.v}}|{{.v}}>", "a|b @c");
+    assert_eq!(link, "<https://a.test/a%7Cb%20@c|a|b @\u{200b}c>");
+    for markup in [Markup::Slack, Markup::Mattermost, Markup::Telegram] {
+        assert_eq!(escaped(markup, "{{.v}}", npm), "https://npm.test/%40acme/shop");
+    }
 }
