@@ -6,6 +6,7 @@
 mod endpoint;
 mod identity;
 mod prometheus;
+mod redaction;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +14,10 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, stream};
+use futures::{
+    StreamExt as _,
+    stream::{self, FuturesUnordered},
+};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use windlass_outgoing::aws::Environment;
@@ -30,28 +34,48 @@ use crate::executor::{
     site_commands::SiteCommand,
 };
 
-/// The maximum number of concurrent check requests. It is low so that checks do not overload the services that they
-/// monitor.
+/// The maximum number of concurrent requests to one endpoint. It is low so that checks do not overload the services
+/// that they monitor.
 const CONCURRENT_CHECKS: usize = 4;
 
 /// Runs the requested checks periodically and queues their results for the hub, until `shutdown` is cancelled. An
 /// air-gapped agent also sends them to its `executor`, which rolls back a release whose check fails.
+///
+/// Each endpoint has its own rounds, so that a slow one cannot make the results of the others expire.
 pub(crate) async fn run(
     endpoints: BTreeMap<String, EndpointConfig>,
     shared: Arc<ExecutorShared>,
     executor: Option<tokio::sync::mpsc::Sender<Command>>,
     shutdown: CancellationToken,
 ) {
-    let mut asker = CheckRunner { endpoints, due: BTreeMap::new(), credentials: CredentialCache::default() };
+    let mut idle: BTreeMap<String, CheckRunner> = BTreeMap::new();
+    let mut busy: BTreeSet<String> = BTreeSet::new();
+    let mut rounds = FuturesUnordered::new();
     let mut news = shared.wanted.subscribe();
     loop {
-        let wanted = news.borrow_and_update().clone();
-        let next = asker.plan(&wanted, Instant::now());
+        let by_endpoint = group_by_endpoint(&news.borrow_and_update());
+        let (mut known, now) = (std::mem::take(&mut idle), Instant::now());
+        for (name, wanted) in by_endpoint {
+            if busy.contains(&name) {
+                continue;
+            }
+            let mut runner = known.remove(&name).unwrap_or_else(|| CheckRunner::new(&name, endpoints.get(&name)));
+            runner.plan(&wanted, now);
+            if runner.next_due().is_some_and(|due| due <= now) {
+                busy.insert(name);
+                rounds.push(runner.round(wanted));
+            } else {
+                idle.insert(name, runner);
+            }
+        }
+        let next = idle.values().filter_map(CheckRunner::next_due).min();
         tokio::select! {
             () = shutdown.cancelled() => return,
             changed = news.changed() => if changed.is_err() { return },
-            () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
-                let receipts = asker.round(&wanted).await;
+            () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
+            Some((runner, receipts)) = rounds.next() => {
+                busy.remove(&runner.name);
+                idle.insert(runner.name.clone(), runner);
                 let local = executor.as_ref().map(|executor| (executor, receipts.clone()));
                 shared.reporter().checked(receipts);
                 shared.reports.notify_one();
@@ -64,36 +88,52 @@ pub(crate) async fn run(
     }
 }
 
+fn group_by_endpoint(wanted: &RequestedChecks) -> BTreeMap<String, RequestedChecks> {
+    let mut groups: BTreeMap<String, RequestedChecks> = BTreeMap::new();
+    for (subject, checks) in wanted {
+        for check in checks {
+            groups.entry(check.endpoint.clone()).or_default().entry(subject.clone()).or_default().push(check.clone());
+        }
+    }
+    groups
+}
+
+/// The schedule and the credentials of one endpoint.
 struct CheckRunner {
-    endpoints: BTreeMap<String, EndpointConfig>,
+    name: String,
+    config: Option<EndpointConfig>,
     /// The time at which each Application's checks run next.
     due: BTreeMap<CheckSubject, Instant>,
     credentials: CredentialCache,
 }
 
 impl CheckRunner {
-    /// Updates the schedule to match `wanted`, and returns the time at which the next checks are due.
-    fn plan(&mut self, wanted: &RequestedChecks, now: Instant) -> Option<Instant> {
+    fn new(name: &str, config: Option<&EndpointConfig>) -> Self {
+        let (name, config) = (name.to_owned(), config.cloned());
+        Self { name, config, due: BTreeMap::new(), credentials: CredentialCache::default() }
+    }
+
+    /// Updates the schedule to match `wanted`.
+    fn plan(&mut self, wanted: &RequestedChecks, now: Instant) {
         self.due.retain(|subject, _| wanted.contains_key(subject));
         for subject in wanted.keys().filter(|subject| !self.due.contains_key(*subject)).cloned().collect::<Vec<_>>() {
             self.due.insert(subject, now);
         }
+    }
+
+    fn next_due(&self) -> Option<Instant> {
         self.due.values().min().copied()
     }
 
     /// Runs all checks that are due and returns their results. A check that several Applications share runs only once.
-    async fn round(&mut self, wanted: &RequestedChecks) -> Vec<Receipt> {
+    async fn round(mut self, wanted: RequestedChecks) -> (Self, Vec<Receipt>) {
         let now = Instant::now();
         let due: Vec<CheckSubject> = self.due.iter().filter(|(_, at)| **at <= now).map(|(it, _)| it.clone()).collect();
         let questions: BTreeSet<&CheckDefinition> =
             due.iter().filter_map(|subject| wanted.get(subject)).flatten().collect();
-        let names: BTreeSet<&str> = questions.iter().map(|question| question.endpoint.as_str()).collect();
-        let mut endpoints = BTreeMap::new();
-        for name in names {
-            // Created for each round, because certificates and credentials may have been rotated.
-            endpoints.insert(name, self.endpoint(name, &variable).await);
-        }
-        let asked: Vec<_> = questions.into_iter().map(|question| run_check(&endpoints, question)).collect();
+        // Created for each round, because certificates and credentials may have been rotated.
+        let endpoint = self.endpoint(&variable).await;
+        let asked: Vec<_> = questions.into_iter().map(|question| run_check(&endpoint, question)).collect();
         let answers: BTreeMap<&CheckDefinition, CheckResult> =
             stream::iter(asked).buffer_unordered(CONCURRENT_CHECKS).collect().await;
         let next = now + Duration::from_millis(CHECK_INTERVAL.0);
@@ -105,11 +145,12 @@ impl CheckRunner {
             let (check, answer) = (question.name.clone(), answers.get(question)?.clone());
             Some(Receipt::Checked { application, uid, ordinal, check, answer })
         });
-        told.collect()
+        (self, told.collect())
     }
 
-    async fn endpoint(&mut self, name: &str, environment: Environment<'_>) -> Result<Endpoint, String> {
-        let Some(config) = self.endpoints.get(name) else {
+    async fn endpoint(&mut self, environment: Environment<'_>) -> Result<Endpoint, String> {
+        let name = &self.name;
+        let Some(config) = &self.config else {
             return Err(format!(
                 "the agent has no endpoint {name:?} in its configuration; add it with --endpoint {name}=URL"
             ));
@@ -130,13 +171,12 @@ fn variable(name: &str) -> Option<String> {
 }
 
 async fn run_check<'a>(
-    endpoints: &BTreeMap<&str, Result<Endpoint, String>>,
+    endpoint: &Result<Endpoint, String>,
     question: &'a CheckDefinition,
 ) -> (&'a CheckDefinition, CheckResult) {
-    let answer = match endpoints.get(question.endpoint.as_str()) {
-        Some(Ok(endpoint)) => endpoint.check(question).await,
-        Some(Err(why)) => CheckResult::unanswered(why),
-        None => CheckResult::unanswered("the rollout check's endpoint is not configured in the agent"),
+    let answer = match endpoint {
+        Ok(endpoint) => endpoint.check(question).await,
+        Err(why) => CheckResult::unanswered(why),
     };
     (question, answer)
 }

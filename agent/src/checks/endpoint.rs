@@ -13,7 +13,7 @@ use reqwest::{
 use windlass_protocol::checks::{CheckDefinition, CheckResult};
 use windlass_transport::{outgoing, servers};
 
-use super::{identity::CloudCredentials, prometheus};
+use super::{identity::CloudCredentials, prometheus, redaction::Secrets};
 use crate::config::endpoint::{EndpointConfig, EndpointConfigError, header_name, header_value};
 
 /// The maximum size of a response body. It allows thousands of Prometheus series.
@@ -27,14 +27,18 @@ pub(super) struct Endpoint {
     client: reqwest::Client,
     timeout: Duration,
     credentials: Option<CloudCredentials>,
+    secrets: Secrets,
 }
 
 impl Endpoint {
     pub(super) async fn new(config: &EndpointConfig) -> Result<Self, String> {
         let url = config.validate().map_err(|error| error.to_string())?;
+        let mut secrets = Secrets::default();
+        url.query_pairs().for_each(|(_, value)| secrets.add_setting(&value));
+        let headers = read_headers(config, &mut secrets).await?;
         let mut builder = servers::http_client()
             .user_agent("windlass-agent")
-            .default_headers(read_headers(config).await?)
+            .default_headers(headers)
             .timeout(config.timeout())
             // Redirects and proxies could both bypass the check for forbidden addresses.
             .redirect(Policy::none())
@@ -47,7 +51,7 @@ impl Endpoint {
             );
         }
         let client = builder.build().map_err(describe)?;
-        Ok(Self { url, client, timeout: config.timeout(), credentials: None })
+        Ok(Self { url, client, timeout: config.timeout(), credentials: None, secrets })
     }
 
     pub(super) fn with_credentials(self, credentials: CloudCredentials) -> Self {
@@ -62,7 +66,9 @@ impl Endpoint {
         let mut url = address(&self.url, question)?;
         let headers = self.credentials.as_ref().map(|credentials| credentials.authorize(&mut url));
         let mut request = self.client.get(url);
+        let mut secrets = self.secrets.clone();
         for (name, value) in headers.unwrap_or_default() {
+            secrets.add_header(&value);
             request = request.header(name, header_value(name, &value).map_err(|error| error.to_string())?);
         }
         let failed = |error: reqwest::Error| {
@@ -83,7 +89,7 @@ impl Endpoint {
             }
             body.extend_from_slice(&part);
         }
-        Ok(prometheus::read(status, &body))
+        Ok(prometheus::read(status, &body, &secrets))
     }
 }
 
@@ -115,17 +121,25 @@ fn address(endpoint: &Url, question: &CheckDefinition) -> Result<Url, String> {
     Ok(url)
 }
 
-/// Returns the configured headers, including the authorization.
-async fn read_headers(config: &EndpointConfig) -> Result<HeaderMap, String> {
+/// Returns the configured headers, including the authorization, and adds their credentials to `secrets`.
+async fn read_headers(config: &EndpointConfig, secrets: &mut Secrets) -> Result<HeaderMap, String> {
     let mut values: Vec<(String, String)> = config.headers.clone().into_iter().collect();
+    config.headers.values().for_each(|value| secrets.add_setting(value));
     for (name, path) in &config.header_files {
-        values.push((name.clone(), read_line(path).await?));
+        let value = read_line(path).await?;
+        secrets.add_header(&value);
+        values.push((name.clone(), value));
     }
     if let Some(path) = &config.token_file {
-        values.push((AUTHORIZATION.to_string(), format!("Bearer {}", read_line(path).await?.trim())));
+        let token = read_line(path).await?;
+        secrets.add(&token);
+        values.push((AUTHORIZATION.to_string(), format!("Bearer {}", token.trim())));
     }
     if let (Some(username), Some(path)) = (&config.username, &config.password_file) {
-        let credentials = STANDARD.encode(format!("{username}:{}", read_line(path).await?));
+        let password = read_line(path).await?;
+        let credentials = STANDARD.encode(format!("{username}:{password}"));
+        secrets.add(&password);
+        secrets.add(&credentials);
         values.push((AUTHORIZATION.to_string(), format!("Basic {credentials}")));
     }
     let headers = values.iter().map(|(name, value)| Ok((header_name(name)?, header_value(name, value)?)));

@@ -5,11 +5,17 @@
 
 use serde::Deserialize;
 use serde_json::Value;
-use windlass_protocol::checks::CheckResult;
+use windlass_protocol::checks::{CHECK_MESSAGE_MAX, CheckResult};
+
+use super::redaction::Secrets;
 
 /// The start of a note about a complete result. Thanos, and Prometheus before 2.54, list these among the warnings. A
 /// `PromQL warning` is different: the engine has dropped samples, or could not evaluate an argument.
 const NOTE_PREFIX: &str = "PromQL info: ";
+/// The text before the address of the querier whose warning Thanos passes on in its distributed mode.
+const REMOTE_PREFIX: &str = "remote query warning (";
+/// The number of characters that remain of a long word, such as an ARN, in a message that exceeds its limit.
+const WORD_CHARS_MAX: usize = 40;
 
 #[derive(Deserialize)]
 struct QueryResponse {
@@ -57,11 +63,12 @@ enum UnusableResponse {
     NotANumber,
 }
 
-/// Parses a response from `/api/v1/query` and returns the lowest and highest values of its series.
-pub(super) fn read(status: u16, body: &[u8]) -> CheckResult {
+/// Parses a response from `/api/v1/query` and returns the lowest and highest values of its series. An error never
+/// contains the request's `secrets`.
+pub(super) fn read(status: u16, body: &[u8], secrets: &Secrets) -> CheckResult {
     let mut samples = match parse_samples(status, body) {
         Ok(samples) => samples,
-        Err(unusable) => return CheckResult::unanswered(&unusable.to_string()),
+        Err(unusable) => return CheckResult::unanswered(&shorten(&secrets.redact(&unusable.to_string()))),
     };
     samples.sort_by(|(a, _), (b, _)| a.total_cmp(b));
     match (samples.first(), samples.last()) {
@@ -74,17 +81,16 @@ pub(super) fn read(status: u16, body: &[u8]) -> CheckResult {
 
 /// Returns the value of each series, as a number and as Prometheus wrote it.
 fn parse_samples(status: u16, body: &[u8]) -> Result<Vec<(f64, String)>, UnusableResponse> {
-    if matches!(status, 401 | 403) {
-        return Err(UnusableResponse::Unauthorized(status));
-    }
-    let response: QueryResponse = serde_json::from_slice(body).map_err(|_| UnusableResponse::NotPrometheus(status))?;
-    if !response.error.is_empty() {
-        return Err(UnusableResponse::Failed(status, response.error));
-    }
-    let is_success = status == 200 && response.status == "success";
-    let data = response.data.filter(|_| is_success).ok_or(UnusableResponse::NotPrometheus(status))?;
+    let failure = || match server_reason(body) {
+        Some(reason) => UnusableResponse::Failed(status, reason),
+        None if matches!(status, 401 | 403) => UnusableResponse::Unauthorized(status),
+        None => UnusableResponse::NotPrometheus(status),
+    };
+    let response: QueryResponse = serde_json::from_slice(body).map_err(|_| failure())?;
+    let is_success = status == 200 && response.status == "success" && response.error.is_empty();
+    let data = response.data.filter(|_| is_success).ok_or_else(failure)?;
     let mut warnings = response.warnings.unwrap_or_default();
-    warnings.retain(|warning| !warning.starts_with(NOTE_PREFIX));
+    warnings.retain(|warning| !is_note(warning));
     if !warnings.is_empty() {
         return Err(UnusableResponse::Partial(warnings.join("; ")));
     }
@@ -97,6 +103,35 @@ fn parse_samples(status: u16, body: &[u8]) -> Result<Vec<(f64, String)>, Unusabl
         ("scalar", sample) => Ok(vec![parse_sample(sample)?]),
         _ => Err(UnusableResponse::ResultType(data.result_type)),
     }
+}
+
+/// Returns the first line of the error in a JSON body. In the later lines, AWS repeats the signed request.
+fn server_reason(body: &[u8]) -> Option<String> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    ["/message", "/Message", "/error/message", "/error"].into_iter().find_map(|pointer| {
+        let line = body.pointer(pointer)?.as_str()?.trim().lines().next()?;
+        Some(line.replace(char::is_control, " "))
+    })
+}
+
+/// Cuts the start of each long word if `message` exceeds its limit. AWS names the missing permission after an ARN.
+fn shorten(message: &str) -> String {
+    if message.chars().count() <= CHECK_MESSAGE_MAX {
+        return message.to_owned();
+    }
+    let words = message.split(' ').map(|word| match word.chars().count().saturating_sub(WORD_CHARS_MAX) {
+        0..=3 => word.to_owned(),
+        excess => "...".chars().chain(word.chars().skip(excess)).collect(),
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// Returns whether a warning is only a note. Each layer of Thanos queriers adds one prefix.
+fn is_note(mut warning: &str) -> bool {
+    while let Some((_, inner)) = warning.strip_prefix(REMOTE_PREFIX).and_then(|rest| rest.split_once("): ")) {
+        warning = inner;
+    }
+    warning.starts_with(NOTE_PREFIX)
 }
 
 fn parse_series(series: &Value) -> Result<(f64, String), UnusableResponse> {
@@ -119,7 +154,7 @@ mod tests {
     use super::*;
 
     fn check(status: u16, body: &str, expected: &str) {
-        assert_eq!(read(status, body.as_bytes()).to_string(), expected, "{body}");
+        assert_eq!(read(status, body.as_bytes(), &Secrets::default()).to_string(), expected, "{body}");
     }
 
     fn vector(series: &[Value]) -> Value {
@@ -152,6 +187,35 @@ mod tests {
             let expected = format!("no answer: the Prometheus query result may be incomplete: {warning}");
             check(200, &response.to_string(), &expected);
         }
+    }
+
+    #[test]
+    fn only_notes_of_remote_thanos_queriers_are_ignored() {
+        let remote = "remote query warning ([::1]:10901): ";
+        for (warning, passes) in [
+            (format!("{remote}PromQL info: a"), true),
+            (format!("{remote}{remote}PromQL info: a"), true),
+            (format!("{remote}PromQL warning: a"), false),
+            (format!("{remote}store (a): PromQL info: a"), false),
+            ("remote query error (a:1): PromQL info: a".to_owned(), false),
+        ] {
+            let mut response = vector(&[series("1")]);
+            response["warnings"] = json!([warning]);
+            assert_eq!(parse_samples(200, response.to_string().as_bytes()).is_ok(), passes, "{warning}");
+        }
+    }
+
+    #[test]
+    fn the_reason_of_the_server_is_quoted() {
+        check(429, r#"{"message": "Rate exceeded"}"#, "no answer: HTTP 429: Rate exceeded");
+        check(403, r#"{"status": "error", "error": "denied"}"#, "no answer: HTTP 403: denied");
+        check(403, r#"{"error": {"code": 403, "message": "denied"}}"#, "no answer: HTTP 403: denied");
+        check(403, r#"{"message": "bad signature\n\nGET\n/"}"#, "no answer: HTTP 403: bad signature");
+        check(401, "{}", "no answer: HTTP 401: check the credentials of this endpoint in the agent's configuration");
+        let role = "arn:aws:sts::123456789012:assumed-role/production-windlass-agent/windlass-agent";
+        let denied = json!({"Message": format!("User: {role} is not authorized to perform: aps:QueryMetrics on a")});
+        let answer = read(403, denied.to_string().as_bytes(), &Secrets::default()).to_string();
+        assert!(answer.contains("aps:QueryMetrics"), "{answer}");
     }
 
     #[test]
@@ -198,7 +262,7 @@ mod tests {
                 response
             });
             for response in with_series.chain(with_field) {
-                let answer = read(200, response.to_string().as_bytes());
+                let answer = read(200, response.to_string().as_bytes(), &Secrets::default());
                 assert!(matches!(answer, CheckResult::Unanswered(_)), "{response}: {answer}");
             }
         }

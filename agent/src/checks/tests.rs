@@ -88,7 +88,9 @@ async fn each_check_result_is_reported_once_per_application() {
     let questions =
         vec![question("prometheus", "rate(a[5m])", ""), question("shop", "", "/ok"), question("mimir", "a", "")];
     shared.wanted.send_replace(requested_checks(&rules(&["a", "b"], questions)));
-    shared.reports.notified().await;
+    while shared.reporter().len() < 6 {
+        shared.reports.notified().await;
+    }
     let uploads = shared.reporter().next_upload(&mut Cursor::default()).unwrap();
     let [ReceiptUpload::Receipts { receipts }] = uploads.as_slice() else { panic!("{uploads:?}") };
     let told = receipts.iter().map(|(_, receipt)| match receipt {
@@ -101,16 +103,66 @@ async fn each_check_result_is_reported_once_per_application() {
         let missing =
             "no answer: the agent has no endpoint \"mimir\" in its configuration; add it with --endpoint mimir=URL";
         [
+            format!("{name} of-mimir: {missing}"),
             format!("{name} of-prometheus: 0.25"),
             format!("{name} of-shop: HTTP 503"),
-            format!("{name} of-mimir: {missing}"),
         ]
     };
-    assert_eq!(told.collect::<Vec<_>>(), [answers("a"), answers("b")].concat());
+    let mut told: Vec<String> = told.collect();
+    told.sort();
+    assert_eq!(told, [answers("a"), answers("b")].concat());
     let asked = seen.lock().unwrap().clone();
     assert_eq!(asked, ["GET /api/v1/query?query=rate%28a%5B5m%5D%29 HTTP/1.1", "authorization: Bearer s3cret"]);
     shutdown.cancel();
     running.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_hanging_endpoint_delays_neither_other_endpoints_nor_the_shutdown() {
+    windlass_transport::install_crypto_provider();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let hanging = at(&format!("http://{}", listener.local_addr().unwrap()));
+    let endpoints = BTreeMap::from([
+        ("hanging".to_owned(), EndpointConfig { timeout_seconds: Some(45), ..hanging }),
+        ("healthy".to_owned(), at(&server(200, vector("1")).await.0)),
+    ]);
+    let (shared, shutdown) = (Arc::new(ExecutorShared::new(&Limits::default())), CancellationToken::new());
+    let running = tokio::spawn(run(endpoints, Arc::clone(&shared), None, shutdown.clone()));
+    let mut questions = ["a", "b", "c", "d", "e"].map(|query| question("hanging", query, "")).to_vec();
+    shared.wanted.send_replace(requested_checks(&rules(&["a"], questions.clone())));
+    let _connection = listener.accept().await.unwrap();
+    questions.push(question("healthy", "up", ""));
+    shared.wanted.send_replace(requested_checks(&rules(&["a"], questions)));
+    shared.reports.notified().await;
+    shutdown.cancel();
+    running.await.unwrap();
+    let uploads = shared.reporter().next_upload(&mut Cursor::default()).unwrap();
+    let [ReceiptUpload::Receipts { receipts }] = uploads.as_slice() else { panic!("{uploads:?}") };
+    let is_only_healthy = matches!(receipts.as_slice(), [(_, Receipt::Checked { check, .. })] if check == "of-healthy");
+    assert!(is_only_healthy, "{receipts:?}");
+}
+
+#[tokio::test]
+async fn an_error_never_quotes_a_credential() {
+    windlass_transport::install_crypto_provider();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("key");
+    std::fs::write(&file, "s3cret\n").unwrap();
+    let session = "IQoJb3JpZ2luX2Vj/EXAMPLE+session==";
+    let echo = format!("token:{session} start:{} key:s3cret param:parameter-key", &session[..16]);
+    let (url, _) = server(403, serde_json::json!({"message": echo}).to_string()).await;
+    let key = serde_json::json!({"AccessKeyId": "id", "SecretAccessKey": "secret", "Token": session});
+    let (container, _) = server(200, key.to_string()).await;
+    let config = EndpointConfig {
+        identity: Some(Cloud::Aws),
+        region: Some("eu-west-1".to_owned()),
+        header_files: BTreeMap::from([("X-Api-Key".to_owned(), file)]),
+        ..at(&format!("{url}?key=parameter-key"))
+    };
+    let environment = |name: &str| (name == "AWS_CONTAINER_CREDENTIALS_FULL_URI").then(|| container.clone());
+    let endpoint = CheckRunner::new("a", Some(&config)).endpoint(&environment).await.unwrap();
+    let answer = endpoint.check(&question("a", "up", "")).await;
+    assert_eq!(answer.to_string(), "no answer: HTTP 403: token:*** start:*** key:*** param:***");
 }
 
 #[tokio::test]
@@ -145,12 +197,11 @@ async fn query_with_identity(cloud: Cloud, variables: &[(&str, &str)]) -> Vec<St
     windlass_transport::install_crypto_provider();
     let (url, seen) = server(200, vector("1")).await;
     let region = (cloud == Cloud::Aws).then(|| "eu-west-1".to_owned());
-    let endpoints = BTreeMap::from([("a".to_owned(), EndpointConfig { identity: Some(cloud), region, ..at(&url) })]);
-    let mut runner = CheckRunner { endpoints, due: BTreeMap::new(), credentials: CredentialCache::default() };
+    let mut runner = CheckRunner::new("a", Some(&EndpointConfig { identity: Some(cloud), region, ..at(&url) }));
     let environment = |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, it)| (*it).to_owned());
     for _ in 0..2 {
         seen.lock().unwrap().clear();
-        let endpoint = runner.endpoint("a", &environment).await.unwrap();
+        let endpoint = runner.endpoint(&environment).await.unwrap();
         assert_eq!(endpoint.check(&question("a", "a + b", "")).await.to_string(), "1");
     }
     let mut lines = seen.lock().unwrap().clone();

@@ -9,9 +9,10 @@ use windlass_hub_core::{
     state::{ObjectKey, Wait, awaits_consent},
 };
 use windlass_model::{ids::NamespacedName, resource::Decision};
+use windlass_protocol::checks::CheckResult;
 use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Unverified, Wait as Reason};
 
-use super::{RolloutView, kept_changes::FAILURE_ADVICE};
+use super::{RolloutView, fleet::check_progress, kept_changes::FAILURE_ADVICE};
 
 /// The maximum number of rollouts, or of members, that are examined to find an obstacle.
 const EXAMINED_MAX: usize = 32;
@@ -122,7 +123,10 @@ impl<'a> RolloutView<'a> {
             | Reason::Reports
             | Reason::Drive
             | Reason::ReportsOverdue => Advice::Command,
-            Reason::Window | Reason::Soak(_) | Reason::Checks | Reason::Unreachable => Advice::Nothing,
+            Reason::Soak(_) | Reason::Checks => {
+                self.advice_for_unanswered_check().map_or(Advice::Nothing, Advice::Manual)
+            }
+            Reason::Window | Reason::Unreachable => Advice::Nothing,
             Reason::Busy(other) => or_nothing(
                 Self::new(self.state, self.scope_id, self.scope, *other).and_then(|it| it.as_obstacle(examined)),
             ),
@@ -160,6 +164,25 @@ the check and retry the rollout",
                 Advice::Manual,
             ),
         }
+    }
+
+    /// Returns the advice for the first query or probe of the step whose latest result is an error.
+    fn advice_for_unanswered_check(&self) -> Option<String> {
+        let step = self.rollout.step;
+        let checks = self.rollout.rules(step).map(|rules| rules.checks.as_slice()).filter(|it| !it.is_empty())?;
+        let mut checked = self.members().filter(|(_, it)| it.step == step && it.state == MemberState::Verified);
+        checked.find_map(|(name, _)| {
+            let (check, _) = check_progress(self.state, name, checks).find(|(check, progress)| {
+                check.question.job().is_none() && matches!(progress.latest, Some((_, CheckResult::Unanswered(_))))
+            })?;
+            let (check, cluster) = (&check.question, &self.state.assignment(name)?.cluster);
+            let request = if check.query.is_empty() { "path" } else { "query" };
+            Some(format!(
+                "repair the endpoint {} of the agent on cluster {cluster}, or correct the {request} of check {}. The \
+                 agent repeats the check automatically",
+                check.endpoint, check.name
+            ))
+        })
     }
 
     /// Returns the wait of a member whose release the hub keeps from its agent. The first members suffice, because only

@@ -4,7 +4,7 @@ use windlass_model::{
     resource::{Kind, MemberProgress},
     status::{CONSENT_AWAITED, HealthStatus, OperationPhase},
 };
-use windlass_protocol::message::Receipt;
+use windlass_protocol::{checks::CheckResult, message::Receipt};
 
 use super::{APPROVAL, CANARY, Site, after_a_failure, site};
 use crate::{rollouts::RolloutView, tests::apply::bundle};
@@ -43,6 +43,25 @@ fn no_situation_recommends_to_bypass_a_gate() {
         site.work(seconds);
         let found = site.recommendation("b");
         assert!(found.starts_with(expected) && found.is_empty() == expected.is_empty(), "{policy}: {found}");
+    }
+}
+
+#[test]
+fn a_check_that_returns_an_error_recommends_repairing_its_endpoint() {
+    let checked = r#""soak": "60s", "checks": [{"name": "errors", "query": "rate", "max": 0.01}]"#;
+    for seconds in [20, 100] {
+        let mut site = site(&CANARY.replace(r#""soak": "60s""#, checked));
+        site.commit("v2");
+        site.work(seconds);
+        assert_eq!(site.recommendation("a"), "");
+        let (application, uid, check) = (super::app("a"), "a".to_owned(), "errors".to_owned());
+        let (ordinal, answer) = (site.state().assignment(&application).unwrap().ordinal, CheckResult::unanswered("x"));
+        site.send("a", Receipt::Checked { application, uid, ordinal, check, answer });
+        site.run();
+        let found = site.recommendation("a");
+        assert!(found.starts_with("repair the endpoint prometheus of the agent on cluster"), "{seconds}: {found}");
+        site.report_check("a", "0");
+        assert_eq!(site.recommendation("a"), "");
     }
 }
 
