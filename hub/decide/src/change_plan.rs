@@ -35,7 +35,7 @@ pub use self::{
     },
     forecast_builder::{BoundForecast, FateEffects, ForecastBuilder, ForecastReader},
     harms::{Harms, MalformedConfirmation},
-    rehearsal::{Branch, Rehearsal},
+    rehearsal::{Branch, Rehearsal, RolloutNeeds},
     report::{
         ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, Finding, PlanDiff, PlanGroup,
         PlanOmissions, PlanProblem, PlanRequest, PlanRollout, PlanStep, PlanSummary, ProblemType, ResourceAction,

@@ -45,7 +45,7 @@ impl std::fmt::Debug for JoinRenderer {
 
 /// An Application that could not be rendered from a recipe.
 #[derive(Clone, Debug)]
-struct JoinFailure {
+pub(crate) struct JoinFailure {
     /// The pinned revisions that failed. It is empty if the failure came before they were looked up.
     revision: String,
     reason: String,
@@ -70,13 +70,17 @@ impl JoinRenderer {
     ) -> Vec<(NamespacedName, JoinRender)> {
         let state = self.replica.state();
         let repositories = Repositories::new(&state, &self.sealer);
-        let mut joined: Vec<Joined> = match self.generate(&state, set, recipe, &repositories).await {
-            Ok(Some((earlier, run))) => {
-                let prepared = earlier.prepare(&state, &repositories.applications(&state), &run, applications);
-                let rendering: Vec<_> = prepared.into_iter().map(|one| self.join(one, recipe, &repositories)).collect();
+        let sources = JoinSources {
+            sources: &self.sources,
+            providers: &self.providers,
+            repositories: &repositories,
+            limits: self.limits,
+        };
+        let mut joined: Vec<Joined> = match sources.prepare(&state, (set, recipe), applications).await {
+            Ok(prepared) => {
+                let rendering: Vec<_> = prepared.into_iter().map(|one| self.join(sources, one, recipe)).collect();
                 stream::iter(rendering).buffered(IN_FLIGHT).collect().await
             }
-            Ok(None) => applications.iter().map(|_| Ok((JoinRender::Absent, None))).collect(),
             Err(failure) => applications.iter().map(|_| Err(failure.clone())).collect(),
         };
         let leases: Vec<BlobLease> = joined.iter_mut().flatten().filter_map(|(_, lease)| lease.take()).collect();
@@ -95,17 +99,96 @@ impl JoinRenderer {
         results
     }
 
+    async fn join(&self, sources: JoinSources<'_>, prepared: PreparedJoin, recipe: &Recipe) -> Joined {
+        let Some(opened) = Box::pin(sources.open(prepared, recipe)).await? else {
+            return Ok((JoinRender::Absent, None));
+        };
+        let OpenedJoin { join, sources: opened, revision } = opened;
+        let rendered = Box::pin(self.renderer.render(&join.render, &opened, sources.repositories)).await;
+        let rendering = rendered.map_err(|refused| JoinFailure::new(&revision, &refused.problems.join("; ")))?;
+        let result = join.finish(rendering.observed, &rendering.inputs);
+        Ok((result.map_err(|reason| JoinFailure::new(&revision, &reason))?, rendering.lease))
+    }
+
+    async fn report(&self, application: &NamespacedName, failure: JoinFailure, recipe: &Recipe) -> JoinRender {
+        let JoinFailure { mut revision, reason } = failure;
+        if let Some(first) = recipe.revisions.first().filter(|_| revision.is_empty()) {
+            revision.clone_from(&first.resolved);
+        }
+        tracing::info!(%application, revision, reason, "failed to render a new cluster's Application at the revision that the other clusters run");
+        let content = EventContent::earlier_revision_failed(&revision, &reason);
+        events::write_event(&self.replica, &ObjectKey::application(application), content).await;
+        JoinRender::Failed
+    }
+}
+
+/// Reads everything that the render of a joining Application needs, and stores nothing.
+#[derive(Clone, Copy)]
+pub(crate) struct JoinSources<'a> {
+    pub(crate) sources: &'a Sources,
+    pub(crate) providers: &'a Providers,
+    pub(crate) repositories: &'a Repositories,
+    pub(crate) limits: GenerateLimits,
+}
+
+/// A joining Application with its sources at the revisions of a recipe.
+pub(crate) struct OpenedJoin {
+    pub(crate) join: RenderableJoin,
+    pub(crate) sources: Vec<OpenedSource>,
+    revision: String,
+}
+
+impl JoinSources<'_> {
+    /// Returns `applications` as the ApplicationSet of a recipe generates them for the clusters in `state`, in order.
+    pub(crate) async fn prepare(
+        &self,
+        state: &Arc<State>,
+        (set, recipe): (&ObjectKey, &Recipe),
+        applications: &[NamespacedName],
+    ) -> Result<Vec<PreparedJoin>, JoinFailure> {
+        Ok(match self.generate(state, set, recipe).await? {
+            Some((earlier, run)) => earlier.prepare(state, &self.repositories.applications(state), &run, applications),
+            None => applications.iter().map(|_| PreparedJoin::Absent).collect(),
+        })
+    }
+
+    /// Returns `None` if the recipe does not generate the Application, or does not pin one of its sources.
+    pub(crate) async fn open(
+        &self,
+        prepared: PreparedJoin,
+        recipe: &Recipe,
+    ) -> Result<Option<OpenedJoin>, JoinFailure> {
+        let join = match prepared {
+            PreparedJoin::Absent => return Ok(None),
+            PreparedJoin::Blocked(reason) => return Err(JoinFailure::new("", &reason)),
+            PreparedJoin::Render(join) => *join,
+        };
+        let named = SourceRef::followed(&join.render, self.repositories);
+        let pins = named.iter().map(SourceRef::key);
+        let pins = pins.map(|(origin, reference)| pinned_revision(recipe, &origin.url, &origin.chart, &reference));
+        let Some(revisions) = pins.collect::<Option<Vec<&str>>>() else { return Ok(None) };
+        let revision = sources::join(revisions.iter().copied());
+        let mut commits = Vec::with_capacity(named.len());
+        for (one, pinned) in named.iter().zip(&revisions) {
+            let commit = self.sources.resolve_pinned(&one.repository, pinned).await;
+            commits.push(commit.map_err(|error| JoinFailure::new(&revision, &error))?);
+        }
+        let reader = self.repositories.reader(self.sources, &join.render.rules);
+        let opened = OpenedSource::all(&reader, &named, commits).await;
+        let sources = opened.map_err(|error| JoinFailure::new(&revision, &error))?;
+        Ok(Some(OpenedJoin { join, sources, revision }))
+    }
+
     /// Runs the recipe's generators. Returns `None` if the ApplicationSet is gone or reads a reference that is not pinned.
     async fn generate(
         &self,
         state: &Arc<State>,
         set: &ObjectKey,
         recipe: &Recipe,
-        repositories: &Repositories,
     ) -> Result<Option<(Arc<EarlierSet>, GeneratorRun)>, JoinFailure> {
         let Some(earlier) = EarlierSet::of(state, set, recipe).map(Arc::new) else { return Ok(None) };
-        let reader = repositories.reader_for_set(
-            &self.sources,
+        let reader = self.repositories.reader_for_set(
+            self.sources,
             state,
             &windlass_decide::access::SetLimits::restricted(state, &earlier.value),
         );
@@ -144,49 +227,5 @@ impl JoinRenderer {
             &"cannot generate the Applications: the generators kept requesting further Git revisions, and the hub \
                 reached its limit of fetch attempts",
         ))
-    }
-
-    async fn join(&self, prepared: PreparedJoin, recipe: &Recipe, repositories: &Repositories) -> Joined {
-        let join = match prepared {
-            PreparedJoin::Absent => return Ok((JoinRender::Absent, None)),
-            PreparedJoin::Blocked(reason) => return Err(JoinFailure::new("", &reason)),
-            PreparedJoin::Render(join) => *join,
-        };
-        let named = SourceRef::followed(&join.render, repositories);
-        let pins = named.iter().map(SourceRef::key);
-        let pins = pins.map(|(origin, reference)| pinned_revision(recipe, &origin.url, &origin.chart, &reference));
-        let Some(revisions) = pins.collect::<Option<Vec<&str>>>() else { return Ok((JoinRender::Absent, None)) };
-        let rendered = Box::pin(self.render_at(join, &named, &revisions, repositories)).await;
-        rendered.map_err(|reason| JoinFailure::new(&sources::join(revisions.iter().copied()), &reason))
-    }
-
-    async fn render_at(
-        &self,
-        join: RenderableJoin,
-        named: &[SourceRef],
-        revisions: &[&str],
-        repositories: &Repositories,
-    ) -> Result<(JoinRender, Option<BlobLease>), String> {
-        let mut commits = Vec::with_capacity(named.len());
-        for (one, revision) in named.iter().zip(revisions) {
-            commits
-                .push(self.sources.resolve_pinned(&one.repository, revision).await.map_err(|error| error.to_string())?);
-        }
-        let reader = repositories.reader(&self.sources, &join.render.rules);
-        let opened = OpenedSource::all(&reader, named, commits).await.map_err(|error| error.to_string())?;
-        let rendered = self.renderer.render(&join.render, &opened, repositories).await;
-        let rendering = rendered.map_err(|refused| refused.problems.join("; "))?;
-        Ok((join.finish(rendering.observed, &rendering.inputs)?, rendering.lease))
-    }
-
-    async fn report(&self, application: &NamespacedName, failure: JoinFailure, recipe: &Recipe) -> JoinRender {
-        let JoinFailure { mut revision, reason } = failure;
-        if let Some(first) = recipe.revisions.first().filter(|_| revision.is_empty()) {
-            revision.clone_from(&first.resolved);
-        }
-        tracing::info!(%application, revision, reason, "failed to render a new cluster's Application at the revision that the other clusters run");
-        let content = EventContent::earlier_revision_failed(&revision, &reason);
-        events::write_event(&self.replica, &ObjectKey::application(application), content).await;
-        JoinRender::Failed
     }
 }

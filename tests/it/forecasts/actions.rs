@@ -1,5 +1,7 @@
 //! The random actions of users, as the API requests that a client would send.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use serde_json::{Value, json};
 use windlass_decide::change_plan::ActionRequest;
@@ -99,7 +101,12 @@ impl<'a> User<'a> {
                 self.sync(kind)
             }
             ActionKind::BulkSync => return Ok((0..4).filter_map(|_| self.sync(ActionKind::Sync)).collect()),
-            ActionKind::BulkDelete => return Ok((0..3).filter_map(|_| self.delete()).collect()),
+            ActionKind::BulkDelete => {
+                // The second deletion of an Application would race with the end of the first.
+                let mut seen = BTreeSet::new();
+                let is_new = |it: &ActionRequest| seen.insert(it.path.split('?').next().map(str::to_owned));
+                return Ok((0..3).filter_map(|_| self.delete()).filter(is_new).collect());
+            }
             ActionKind::Rollback => self.rollback(),
             ActionKind::ConfirmDeletion => self.confirm_deletion(),
             ActionKind::Delete => self.delete(),

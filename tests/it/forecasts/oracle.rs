@@ -47,13 +47,16 @@ impl fmt::Display for Place {
 pub(super) struct Object {
     uid: String,
     content: Value,
+    /// The binding of an Application to the parent that manages it.
+    parent: String,
     is_terminating: bool,
 }
 
 impl Object {
     pub(super) fn of(object: &Value, content: Value) -> Self {
         let is_terminating = json::at(object, &["metadata", "deletionTimestamp"]).is_some();
-        Self { uid: json::text(object, &["metadata", "uid"]).to_owned(), content, is_terminating }
+        let parent = json::text(object, &["metadata", "annotations", "windlass.io/parent"]).to_owned();
+        Self { uid: json::text(object, &["metadata", "uid"]).to_owned(), content, parent, is_terminating }
     }
 }
 
@@ -173,7 +176,7 @@ pub(super) fn warnings(forecast: &Forecast) -> BTreeSet<Place> {
 }
 
 /// Returns the cluster and namespace of each Application that is created again, if the forecast admits that it cannot know the
-/// revision. Only the deletions can be compared there.
+/// revision. Only the deletion of the old Application can be compared there.
 fn places_of_unknown_successors(forecast: &Forecast) -> BTreeSet<(&str, &str)> {
     let applications =
         |action| forecast.groups.iter().filter(move |it| it.action == action).flat_map(|it| &it.applications);
@@ -189,12 +192,15 @@ pub(super) fn differences(forecast: &Forecast, before: &Snapshot, after: &Snapsh
     let (claims, mut changes, mut found) = (claims(forecast), changes(before, after), Vec::new());
     let open = places_of_unknown_successors(forecast);
     let is_open = |place: &Place| open.contains(&(place.cluster.as_str(), place.namespace.as_str()));
-    changes.retain(|place, effect| effect.is_harmful() || !is_open(place));
+    // The resource `undeleted` outlives the old Application, so only the new one can have pruned it.
+    changes.retain(|place, effect| !is_open(place) || (effect.is_harmful() && place.name != "undeleted"));
     for Claim { place, action, effects, waits, .. } in &claims {
         let effect = Effect::between(before.get(place), after.get(place));
         let is_outstanding = *waits && !changes.contains_key(place);
         let has_returned = is_open(place) && effect == Effect::Recreate && effects.contains(&Effect::Delete);
-        if !effects.contains(&effect) && !is_outstanding && !has_returned {
+        let is_taken_over = before.get(place).zip(after.get(place)).is_some_and(|(old, new)| old.parent != new.parent);
+        let is_updated = is_taken_over && effect == Effect::Keep && effects.contains(&Effect::Update);
+        if !effects.contains(&effect) && !is_outstanding && !has_returned && !is_updated {
             found.push(format!("{place}: the forecast has {action}, but the effect is {effect:?}"));
         }
     }

@@ -1,6 +1,6 @@
 //! Predicts the writes of a sync, and whether it starts at all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_model::{
@@ -75,6 +75,19 @@ impl SyncForecast<'_> {
             return unapproved.iter().map(|key| cluster.effect(key, Effect::Keep(Reason::DataSwap))).collect();
         }
         self.run(cluster, &if unapproved.is_empty() { swapped } else { BTreeSet::new() })
+    }
+
+    /// Returns the effects of a selective sync together with those of the automated sync that follows it.
+    #[must_use]
+    pub fn effects_with_automated_sync(&self, cluster: &KnownCluster<'_>) -> Vec<ResourceEffect> {
+        let is_kept = |it: &ResourceEffect| matches!(it.effect, Effect::Keep(_));
+        let mut effects: BTreeMap<_, _> = self.effects(cluster).into_iter().map(|it| (it.key.clone(), it)).collect();
+        for later in (Self { trigger: SyncTrigger::Automated, ..*self }).effects(cluster) {
+            if !is_kept(&later) && effects.get(&later.key).is_none_or(is_kept) {
+                effects.insert(later.key.clone(), later);
+            }
+        }
+        effects.into_values().collect()
     }
 
     /// Returns the effects that the sync has at once, or after a user has approved its swap of data.

@@ -57,6 +57,7 @@ struct ResourceList {
     digest: Digest,
     harms: Vec<u64>,
     data: usize,
+    needs_confirmation: bool,
 }
 
 #[derive(Debug)]
@@ -132,6 +133,7 @@ impl<'a> ForecastBuilder<'a> {
                 digest: Digest::of(&serde_json::to_vec(&**resources).unwrap_or_default()),
                 harms: destroyed().map(hash).collect(),
                 data: destroyed().filter(|resource| resource.may_hold_data).count(),
+                needs_confirmation: resources.iter().any(|it| it.action == ResourceAction::DeleteAfterConfirmation),
             })
         };
         Arc::clone(self.lists.entry(resources.as_ptr()).or_insert_with(derive))
@@ -181,7 +183,12 @@ impl<'a> ForecastBuilder<'a> {
     }
 
     fn add_to_group(&mut self, fate: &Fate, list: &ResourceList) {
-        let wait = fate.delay.as_ref().map(|delay| delay.cause.clone()).unwrap_or_default();
+        let wait = match &fate.delay {
+            Some(delay) => delay.cause.clone(),
+            // The rest of the operation waits behind such a deletion.
+            None if list.needs_confirmation => "the confirmation of a deletion".to_owned(),
+            None => String::new(),
+        };
         let identity = Digest::of(format!("{:?} {} {} {wait}", fate.action, list.digest, fate.revision).as_bytes());
         let open = self.groups.entry(identity).or_insert_with(|| OpenGroup {
             group: ForecastGroup {

@@ -4,6 +4,7 @@
 //! Invariant: an effect of the requests is a difference between two copies, of which only one has the requests. Work that the
 //! hub would do anyway, such as that of an unrelated commit, is therefore in no forecast and refuses no action.
 
+mod rollouts;
 mod sets;
 mod triggers;
 
@@ -15,22 +16,20 @@ use std::{
 use serde_json::Value;
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State, app_of_apps, changes::sync_request::is_rollback, command::TargetChange,
-    gating::PolicyIndex,
 };
 use windlass_model::{
     ids::NamespacedName,
     resource::{ClusterSecret, Kind},
-    windows::Calendar,
 };
-use windlass_rollout::{Comparison, KeptFields, ScopeId};
 
+pub use self::rollouts::RolloutNeeds;
 use super::{Draft, Finding, ParentGate, ProblemType, living};
 use crate::{
     planner::{
         ApplicationRender, Renders,
         removal_gate::{Dependents, RemovalGate},
     },
-    rollouts::{Bypass, Delay, bypasses},
+    rollouts::{Bypass, Controller, Delay, bypasses},
 };
 
 /// One of the two copies of the state.
@@ -46,6 +45,7 @@ pub enum Branch {
 pub(super) struct BranchState {
     pub(super) draft: Draft,
     pub(super) waiting: BTreeMap<NamespacedName, Delay>,
+    controller: Controller,
 }
 
 /// The progress of a forecast.
@@ -78,7 +78,7 @@ impl Rehearsal {
     /// Starts with the copy of `live` to which the requests were applied.
     #[must_use]
     pub fn new(live: Arc<State>, mut acted: Draft) -> Self {
-        let branch = |draft| BranchState { draft, waiting: BTreeMap::new() };
+        let branch = |draft| BranchState { draft, waiting: BTreeMap::new(), controller: Controller::new(&live) };
         let written = acted.take_written(&live);
         let applications = written.iter().filter(|key| key.kind == Kind::Application);
         Self {
@@ -210,56 +210,13 @@ impl Rehearsal {
         let Command::Operate { application, operation, .. } = &command else { return };
         let value = record.value();
         let is_rollback = value.pointer("/operation/sync").is_some_and(|sync| is_rollback(&value, sync));
-        let bypasses = bypasses::of_sync(self.state(Branch::Acted), (application, record), operation, is_rollback);
+        let bypasses =
+            bypasses::of_sync((&self.live, self.state(Branch::Acted)), (application, record), operation, is_rollback);
         let name = application.clone();
         match self.acted.draft.commit(command) {
             Ok(()) => drop(self.syncs.insert(name, bypasses)),
             rejected => self.note_rejection(&ObjectKey::application(&name), rejected),
         }
-    }
-
-    /// Runs the rules of the rollouts that the requests can affect. Returns the comparisons to add before the next call.
-    pub fn advance_rollouts(
-        &mut self,
-        calendar: &dyn Calendar,
-        repetitions: &BTreeMap<Comparison, KeptFields>,
-    ) -> BTreeSet<Comparison> {
-        let (scopes, mut open) = (self.affected_scopes(), BTreeSet::new());
-        let Some(first) = scopes.first() else { return open };
-        let unchanged = Renders::default();
-        for (draft, renders) in [(&mut self.baseline.draft, &unchanged), (&mut self.acted.draft, &self.renders)] {
-            match draft.advance_rollouts(&scopes, (renders, calendar), repetitions) {
-                Ok(comparisons) => open.extend(comparisons),
-                Err(rejection) => {
-                    let owner = windlass_hub_core::state::Owner::from(first).key;
-                    self.findings.push((owner, Finding::not_planned(rejection)));
-                }
-            }
-        }
-        for scope in scopes.iter().filter_map(|id| self.acted.draft.state().ledger().scope(id)) {
-            self.touched.extend(scope.tracks().map(|(name, _)| name.clone()));
-        }
-        open
-    }
-
-    /// Returns the scopes with a queued decision or a planned Application. An edit of another object can open any gate, so it
-    /// adds all scopes with unfinished work.
-    fn affected_scopes(&self) -> BTreeSet<ScopeId> {
-        let state = self.state(Branch::Acted);
-        let is_wide = self.written.iter().any(|key| !matches!(key.kind, Kind::Application | Kind::Rollout));
-        let mut scopes = BTreeSet::new();
-        for (id, scope) in self.requested.ledger().scopes() {
-            let has_work = || scope.tracks().any(|(_, track)| track.is_unsettled() || track.is_leaving());
-            if !scope.requests().is_empty() || (is_wide && has_work()) {
-                scopes.insert(id.clone());
-            }
-        }
-        let policies = std::cell::LazyCell::new(|| PolicyIndex::of(state));
-        for name in &self.woken {
-            scopes.extend(state.ledger().track(name).map(|(id, ..)| id.clone()));
-            scopes.extend(policies.of_application(state, name).map(|(owner, _)| ScopeId::from(&owner)));
-        }
-        scopes
     }
 
     /// Carries out the deletions of children that a rollout has just released. Returns the ApplicationSets that have such
@@ -286,6 +243,22 @@ impl Rehearsal {
             }
         }
         sets
+    }
+
+    /// Carries out the prunes of parents that only a freeze has delayed. They need no other sync.
+    pub fn follow_thawed_prunes<G: ParentGate>(&mut self) {
+        let (live, state) = (Arc::clone(&self.live), self.state(Branch::Acted).clone());
+        let (gate_before, gate) = (RemovalGate::new(&live), RemovalGate::new(&state));
+        for (_, wanted) in state.deletions().filter(|(_, it)| it.wanted_by.is_some()) {
+            let key = &wanted.object;
+            if let Some(parent) = living(&state, key).and_then(|it| it.parent(state.control_namespace()))
+                && state.restraint(parent).is_none()
+                && gate.obstacle(key, Dependents::Deleted).is_none()
+                && (live.restraint(parent).is_some() || gate_before.obstacle(key, Dependents::Deleted).is_some())
+            {
+                self.prune_child::<G>(parent, key);
+            }
+        }
     }
 
     /// Returns whether a parent manages an object, and all Applications that go with the object are leaving.

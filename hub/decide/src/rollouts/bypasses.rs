@@ -38,9 +38,10 @@ pub(crate) fn of_freezes(state: &State, name: &NamespacedName) -> Vec<Bypass> {
     bypasses
 }
 
-/// Returns the safeguards that a manual sync bypasses. `state` is the one in which it is about to start.
+/// Returns the safeguards that a manual sync bypasses. `state` is the one in which it is about to start, and `live` the
+/// one before the request, in which a rejected change still waits.
 pub(crate) fn of_sync(
-    state: &State,
+    (live, state): (&State, &State),
     (name, record): (&NamespacedName, &ObjectRecord),
     operation: &Operation,
     is_rollback: bool,
@@ -52,7 +53,7 @@ pub(crate) fn of_sync(
         if !record.depends_on().is_empty() {
             bypasses.push(Bypass::new("dependencies", "the sync does not wait for the Application's dependencies"));
         }
-        if keeps_rejected_change(record) {
+        if live.object(&ObjectKey::application(name)).is_some_and(|it| keeps_rejected_change(it)) {
             let message = "the manifests keep a part of a change that a user has rolled back";
             bypasses.push(Bypass::new("rejected change", message));
         }

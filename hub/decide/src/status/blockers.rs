@@ -45,6 +45,7 @@ pub fn is_stalled(state: &State, name: &NamespacedName, record: &ObjectRecord) -
     let inputs = state.status_inputs(name, &record.uid);
     record.status_flags().has_error
         || record.has_failed_operation()
+        || inputs.is_failing()
         || inputs.cluster.is_some_and(|cluster| cluster.session.is_none())
         || !of_modes(state, name, record).is_empty()
 }

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `case` | the inputs that decide the effects, read from the states |
 //! | `prediction` | the effects of those inputs, by [`windlass_engine::forecast`] |
+//! | `children` | the prunes of a parent that the hub's own gates delay |
 //! | `neighbours` | the resources that other Applications of the cluster need |
 //! | `waits` | the deletions that wait for the manifests of another Application |
 //!
 //! The work needs the CPU, so run it on a thread of its own.
 
 mod case;
+mod children;
 mod neighbours;
 mod prediction;
 mod waits;
@@ -23,7 +25,7 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 use windlass_decide::{
     agents::rules::data_kinds,
-    change_plan::{ChangedResource, ResourceAction, living},
+    change_plan::{ChangedResource, ResourceAction},
 };
 use windlass_hub_core::{ObjectKey, State, app_of_apps};
 use windlass_model::{
@@ -48,7 +50,8 @@ const PARSED_MAX: usize = 128;
 
 const UNREADABLE_REPORT: &str = "the agent's last report cannot be read, so more resources may be deleted";
 const UNLISTED_DELETION: &str = "the deletion has begun, and the hub no longer has the list of its resources";
-const LATER_REVISION: &str = "the new Application gets the revision that is current once the deletion has ended";
+const LATER_REVISION: &str = "the new Application gets the revision that is current once the deletion has ended, and \
+                              can prune resources that the deletion keeps";
 const UNREADABLE_BUNDLE: &str = "the manifests cannot be read, so the effect on the resources is unknown";
 
 /// The work that an action causes for one Application.
@@ -138,15 +141,8 @@ impl EffectReader {
         };
         let resources = self.without_moves(&prediction, (live, draft), name).await;
         let mut resources = waits::with_receiver_wait(resources, (live, draft), name);
-        // Another request of the same action can delete a child that its parent keeps.
-        let is_outdated = |it: &ChangedResource| {
-            let key = hub_key(&it.key).filter(|_| it.action == ResourceAction::Keep);
-            key.is_some_and(|key| living(live, &key).is_some() && living(draft, &key).is_none())
-        };
-        if live.assignment(name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER)
-            && resources.iter().any(is_outdated)
-        {
-            resources = resources.iter().filter(|it| !is_outdated(it)).cloned().collect();
+        if live.assignment(name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER) {
+            resources = self.with_gates_of_children(&resources, (live, draft), name).await;
         }
         let mut unknowns = prediction.unknowns(&resources);
         unknowns.extend(case.unknowns.iter().filter(|_| !resources.is_empty()));

@@ -5,13 +5,10 @@
 
 mod children;
 mod renders;
+mod rollouts;
 mod syncs;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream};
 use tokio::runtime::Handle;
@@ -30,11 +27,11 @@ use windlass_model::{
     ids::NamespacedName,
     resource::{ClusterSecret, Kind},
 };
-use windlass_rollout::{Comparison, KeptFields, Version};
+use windlass_rollout::Version;
 
 use self::renders::ActionRenderer;
 use super::{
-    CANDIDATES_MAX, COMPARISON_ROUNDS_MAX, ChangePlanner, IN_FLIGHT, PlanError, PlanServices,
+    ChangePlanner, IN_FLIGHT, PlanError, PlanServices,
     effects::{EffectReader, Occasion, ResourceEffects},
     off_thread,
 };
@@ -55,7 +52,6 @@ struct ForecastRun {
     services: Arc<PlanServices>,
     rehearsal: Rehearsal,
     renderer: ActionRenderer,
-    repetitions: BTreeMap<Comparison, KeptFields>,
 }
 
 impl ChangePlanner {
@@ -96,7 +92,7 @@ impl ForecastRun {
     fn new(services: Arc<PlanServices>, live: Arc<State>, acted: Draft) -> Self {
         let repositories = Repositories::new(acted.state(), &services.sealer);
         let renderer = ActionRenderer::new(Arc::clone(&services), repositories);
-        Self { services, rehearsal: Rehearsal::new(live, acted), renderer, repetitions: BTreeMap::new() }
+        Self { services, rehearsal: Rehearsal::new(live, acted), renderer }
     }
 
     async fn finish(mut self, access: &PlanAccess, key: [u8; 32]) -> Result<BoundForecast, PlanError> {
@@ -124,6 +120,7 @@ impl ForecastRun {
         let (mut changed, mut sets) = (self.rehearsal.written().clone(), BTreeSet::new());
         let mut parents = children::FollowedParents::default();
         changed.append(&mut self.rehearsal.follow_freezes());
+        self.rehearsal.follow_thawed_prunes::<Rights>();
         self.rehearsal.follow_decisions();
         for _ in 0..ROUNDS_MAX {
             let has_news = !changed.is_empty();
@@ -160,6 +157,7 @@ impl ForecastRun {
 
     /// Records the prunes whose receiver the requests have deleted, repaired or synced.
     async fn wake_prunes(&mut self) {
+        self.renderer.effects.set_dropped(self.rehearsal.dropped()).await;
         for name in self.rehearsal.waiting_prunes() {
             let states = (self.rehearsal.live(), self.rehearsal.state(Branch::Acted));
             if self.renderer.effects.ends_wait(states, &name).await {
@@ -231,19 +229,13 @@ impl ForecastRun {
                     due.insert(name.clone());
                 }
             }
-            Box::pin(renderer.plan(&mut self.rehearsal, checks, &due)).await;
+            let state = self.rehearsal.state(Branch::Acted);
+            let overriding = requests.iter().filter(|name| syncs::overrides(state, (renderer, checks), name));
+            let overriding = overriding.cloned().collect();
+            Box::pin(renderer.plan(&mut self.rehearsal, checks, &due, &overriding)).await;
             Box::pin(renderer.render_receivers(&self.rehearsal, checks, &due)).await;
         }
-        for _ in 0..=COMPARISON_ROUNDS_MAX {
-            let open = self.rehearsal.advance_rollouts(&CronCalendar, &self.repetitions);
-            if open.is_empty() {
-                break;
-            }
-            for comparison in open.into_iter().take(CANDIDATES_MAX) {
-                let result = self.services.compare(comparison, &renderer.candidates(&comparison)).await?;
-                self.repetitions.insert(comparison, result.unwrap_or_else(KeptFields::unknown));
-            }
-        }
+        Box::pin(rollouts::advance(&mut self.rehearsal, renderer)).await?;
         if let Some(checks) = &checks {
             for name in &requests {
                 Box::pin(syncs::start(&mut self.rehearsal, (renderer, checks), name)).await;

@@ -16,14 +16,14 @@ use windlass_model::{
     resource::{ApplicationSetSpec, ClusterSecret, RolloutCause},
     windows::Calendar,
 };
-use windlass_rollout::{Comparison, KeptFields, ScopeId};
+use windlass_rollout::ScopeId;
 
 use super::{COLLECTIONS_MAX, COMPARISONS_MAX, Draft, living};
 use crate::{
     planner::{
         PlanLimits, Plans, Renders, change_to_propose, cluster_secrets, owners, proceed, receivers::Awaited, sets,
     },
-    rollouts::Controller,
+    rollouts::{Controller, Work},
 };
 
 /// The subject of the leader's commands.
@@ -182,25 +182,24 @@ impl Draft {
         Ok(())
     }
 
-    /// Runs the rollout rules until they wait for agents or users. Returns the comparisons that stop them before that.
+    /// Runs the rollout rules until they wait for agents or users. Returns the comparisons and renders that they lack.
     pub(in crate::change_plan) fn advance_rollouts(
         &mut self,
+        controller: &mut Controller,
         scopes: &BTreeSet<ScopeId>,
         (renders, calendar): (&Renders, &dyn Calendar),
-        repetitions: &BTreeMap<Comparison, KeptFields>,
-    ) -> Result<BTreeSet<Comparison>, String> {
-        let mut controller = Controller::new(&self.state);
-        repetitions.iter().for_each(|(comparison, result)| controller.remember(*comparison, result.clone()));
+    ) -> Result<Work, String> {
+        let mut work = Work::default();
         for _ in 0..PASSES_MAX {
             let serial = Cell::new(self.serial);
             let new_uid = || format!("planned-{}", serial.replace(serial.get() + 1) + 1);
-            let (commands, comparisons) = controller.rehearse((&self.state, renders, calendar), scopes, &new_uid);
+            work = controller.rehearse((&self.state, renders, calendar), scopes, &new_uid);
             self.serial = serial.get();
-            if commands.is_empty() {
-                return Ok(comparisons);
+            if work.commands.is_empty() {
+                break;
             }
-            commands.into_iter().try_for_each(|command| self.apply(command))?;
+            work.commands.drain(..).flatten().try_for_each(|command| self.apply(command))?;
         }
-        Ok(BTreeSet::new())
+        Ok(work)
     }
 }

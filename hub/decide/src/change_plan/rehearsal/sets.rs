@@ -32,7 +32,8 @@ impl Rehearsal {
         (spec, run): (&ApplicationSetSpec, &GeneratorRun),
         receivers: &SearchedRemovals,
     ) -> Option<Vec<ObjectKey>> {
-        let BranchState { draft, waiting } = if branch == Branch::Acted { &mut self.acted } else { &mut self.baseline };
+        let BranchState { draft, waiting, .. } =
+            if branch == Branch::Acted { &mut self.acted } else { &mut self.baseline };
         let (dropped, delayed, stored) = match draft.store_generated(key, spec, run, receivers) {
             Ok(Generation::Unsearched(removed)) => return Some(removed),
             Ok(Generation::Stored { dropped, delayed }) => (dropped, delayed, Ok(())),

@@ -1,6 +1,6 @@
 //! Selects the ApplicationSets and Applications that the leader would evaluate again after some objects have changed.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State, app_of_apps,
@@ -21,6 +21,7 @@ use crate::{
         receivers::{Awaited, stored},
     },
     projects::{effective_spec, windows},
+    status::blockers::is_stalled,
 };
 
 impl Rehearsal {
@@ -66,10 +67,8 @@ impl Rehearsal {
         let (live, state) = (self.live.as_ref(), self.acted.draft.state());
         let mut clusters = BTreeSet::new();
         for name in &self.touched {
-            let key = ObjectKey::application(name);
-            if living(live, &key).is_some_and(|it| has_error(it) || it.status_flags().has_invalid_spec)
-                && (living(state, &key).is_none() || self.has_new_spec(&key))
-            {
+            let is_broken = |it: &Arc<ObjectRecord>| is_stalled(live, name, it) || it.status_flags().has_invalid_spec;
+            if living(live, &ObjectKey::application(name)).is_some_and(is_broken) {
                 clusters.extend(live.assignment(name).map(|record| record.cluster.as_str()));
             }
         }
@@ -107,7 +106,7 @@ impl Rehearsal {
         // A new ApplicationSet waits for the names of those that a freeze has kept from an earlier one.
         let is_collected =
             |name: &NamespacedName| living(self.state(Branch::Acted), &ObjectKey::application(name)).is_none();
-        if self.woken.iter().any(is_collected) {
+        if self.woken.iter().chain(&self.woken_data).any(is_collected) {
             let all = self.live.objects(Kind::ApplicationSet, None);
             sets.extend(all.filter(|(_, set)| set_error(&set.value()).is_some()).map(|(key, _)| key.clone()));
         }
@@ -120,6 +119,12 @@ impl Rehearsal {
     pub fn waiting_prunes(&self) -> Vec<NamespacedName> {
         let waiting = self.live.objects(Kind::Application, None).filter(|(_, it)| !it.deleting && stored::has_wait(it));
         waiting.map(|(key, _)| key.name.clone()).filter(|name| !self.woken.contains(name)).collect()
+    }
+
+    /// Returns the Applications whose deletion is wanted after the requests, and has not begun.
+    #[must_use]
+    pub fn dropped(&self) -> Vec<ObjectKey> {
+        self.acted.waiting.keys().map(ObjectKey::application).collect()
     }
 
     /// Records that the requests have ended a wait of an Application's prunes.

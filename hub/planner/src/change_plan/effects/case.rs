@@ -99,6 +99,8 @@ pub(super) struct SyncCase {
     pub(super) is_confirmed: bool,
     /// Whether the sync runs in another cluster than the earlier ones.
     pub(super) is_moved: bool,
+    /// Whether the request is selective, and makes an automated sync of the whole bundle due.
+    pub(super) wakes_automated_sync: bool,
 }
 
 fn digest(bundle: Option<&BundleRef>) -> Option<Digest> {
@@ -237,6 +239,7 @@ impl SyncCase {
             is_undo: false,
             is_confirmed: false,
             is_moved: false,
+            wakes_automated_sync: false,
         }
     }
 
@@ -252,6 +255,12 @@ impl SyncCase {
         // No rollout has verified a version that is synced ahead of it.
         let is_ahead = old.is_some_and(|old| digest(old.released.as_ref()) != Some(bundle));
         sync.rules.keeps_data |= is_ahead && draft.is_tracked(name);
+        // An agent attempts each bundle once for each approval of a prune.
+        let has_new_approval = old.is_some_and(|old| old.policy.prune_approval != new.policy.prune_approval);
+        sync.wakes_automated_sync = new.policy.automated.is_some()
+            && !request.resources.is_empty()
+            && digest(new.released.as_ref()) == Some(bundle)
+            && (is_ahead || has_new_approval);
         Some(sync)
     }
 
@@ -294,7 +303,18 @@ impl SyncCase {
         });
         let newest = new.and_then(|new| digest(new.target.as_ref())).filter(|target| *target != bundle);
         let namespace = placement.namespace.clone();
-        Some(Self { bundle, namespace, newest, request, rules, is_repeated, is_undo, is_confirmed: false, is_moved })
+        Some(Self {
+            bundle,
+            namespace,
+            newest,
+            request,
+            rules,
+            is_repeated,
+            is_undo,
+            is_confirmed: false,
+            is_moved,
+            wakes_automated_sync: false,
+        })
     }
 }
 

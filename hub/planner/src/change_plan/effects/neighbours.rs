@@ -111,7 +111,7 @@ impl EffectReader {
     }
 
     /// An unreadable bundle has no keys, so the forecast shows a deletion that may not happen.
-    async fn read_keys(&self, bundle: Digest, namespace: &str) -> Keys {
+    pub(super) async fn read_keys(&self, bundle: Digest, namespace: &str) -> Keys {
         let rendered = lock(&self.rendered).get(&bundle).cloned();
         let keys: Vec<ResourceKey> = match rendered {
             Some(manifests) => manifests.iter().map(ResourceKey::of).collect(),

@@ -82,8 +82,13 @@ impl Prediction {
             }
             Work::Sync(sync) => {
                 let forecast = sync_forecast(case, sync, &placed, newest.as_ref());
-                let effects =
-                    if sync.is_moved { moved(&forecast, &cluster, kinds) } else { forecast.effects(&cluster) };
+                let effects = if sync.is_moved {
+                    moved(&forecast, &cluster, kinds)
+                } else if sync.wakes_automated_sync {
+                    forecast.effects_with_automated_sync(&cluster)
+                } else {
+                    forecast.effects(&cluster)
+                };
                 unknowns.extend(sync_unknowns(&forecast, desired, &effects));
                 effects
             }

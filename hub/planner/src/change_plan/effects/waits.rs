@@ -31,9 +31,17 @@ use crate::{
 pub(super) struct ReceiverCache {
     live: Mutex<Option<(StateRevision, StandingReceivers)>>,
     draft: Mutex<Option<(StateRevision, StandingReceivers)>>,
+    /// The Applications whose deletion waits in the draft.
+    dropped: Mutex<Vec<ObjectKey>>,
 }
 
 impl EffectReader {
+    /// Records the Applications whose deletion waits in the draft. No resource can move to them.
+    pub(in crate::change_plan) async fn set_dropped(&self, dropped: Vec<ObjectKey>) {
+        *self.receivers.dropped.lock().await = dropped;
+        *self.receivers.draft.lock().await = None;
+    }
+
     /// Returns whether the requests end a wait of an Application's prunes.
     pub(in crate::change_plan) async fn ends_wait(
         &self,
@@ -54,9 +62,12 @@ impl EffectReader {
     ) -> PruneWaits {
         let (mut cache, revision) = (cache.lock().await, draft.meta().revision);
         cache.take_if(|(known, _)| *known != revision);
+        let is_live = std::ptr::eq(live, draft);
+        let dropped = if cache.is_some() || is_live { Vec::new() } else { self.receivers.dropped.lock().await.clone() };
         let (_, search) = cache.get_or_insert_with(|| {
             let applications = Repositories::new(draft, &self.services.sealer).applications(draft);
-            (revision, StandingReceivers::new(self.services.renderer.reader(), applications))
+            let search = StandingReceivers::new(self.services.renderer.reader(), applications);
+            (revision, search.without_dropped(draft, dropped))
         });
         Box::pin(search.of_prunes((live, draft), name, removes_data)).await
     }

@@ -12,13 +12,16 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 use windlass_decide::{
     change_plan::{Branch, Finding, ProblemType, Rehearsal, living},
-    planner::{ApplicationRender, Applications, PreparedApplication, RenderableApplication},
+    planner::{ApplicationRender, Applications, PreparedApplication, RejectedChange, RenderableApplication},
     rollouts::Controller,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, applications::is_skipped, command::TargetChange};
 use windlass_hub_state::repositories::Repositories;
-use windlass_model::ids::{Digest, NamespacedName};
-use windlass_rollout::Comparison;
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    status::blocker::Blocker,
+};
+use windlass_rollout::{Comparison, KeptFields};
 use windlass_source::{CommitId, Origin};
 
 use super::SOURCE_TIMEOUT;
@@ -101,8 +104,16 @@ impl ActionRenderer {
         let reader = self.repositories.reader(&self.services.sources, &application.rules);
         let commits = self.resolve(named).await?;
         let opened = Box::pin(OpenedSource::all(&reader, named, commits)).await.map_err(|it| source_finding(&it))?;
+        Box::pin(self.render_opened(application, &opened)).await
+    }
+
+    pub(super) async fn render_opened(
+        &self,
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+    ) -> Result<Result<Rendering, Vec<String>>, Finding> {
         let (result, captured) =
-            self.services.renderer.render(application, &opened, &self.repositories, Captured::for_forecast()).await;
+            self.services.renderer.render(application, opened, &self.repositories, Captured::for_forecast()).await;
         let rendering = match result {
             Ok(rendering) => rendering,
             Err(error) if error.is_transient => return Err(Finding::not_planned(error.problems.join("; "))),
@@ -118,19 +129,22 @@ impl ActionRenderer {
         Ok(Ok(rendering))
     }
 
-    /// Checks and renders Applications as the planner does, and stores the results in the rehearsal.
+    /// Checks and renders Applications as the planner does, and stores the results in the rehearsal. The manual syncs of
+    /// those in `overriding` accept a change that a user has rolled back.
     pub(super) async fn plan(
         &self,
         rehearsal: &mut Rehearsal,
         checks: &Applications,
         names: &BTreeSet<NamespacedName>,
+        overriding: &BTreeSet<NamespacedName>,
     ) {
         let state = rehearsal.state(Branch::Acted).clone();
         let state = &state;
         let records = names.iter().filter_map(|name| Some((name, living(state, &ObjectKey::application(name))?)));
         let active = records.filter(|(name, record)| !is_skipped(record) && !checks.stays_paused(state, name, record));
-        let planning = active
-            .map(|(name, record)| async move { (name, Box::pin(self.plan_one(state, checks, (name, record))).await) });
+        let planning = active.map(|(name, record)| async move {
+            (name, Box::pin(self.plan_one(state, checks, (name, record), overriding)).await)
+        });
         let (mut planning, mut results) = (stream::iter(planning).buffered(IN_FLIGHT), Vec::new());
         while let Some((name, (findings, result))) = planning.next().await {
             findings.into_iter().for_each(|finding| rehearsal.add_finding(&ObjectKey::application(name), finding));
@@ -178,11 +192,19 @@ impl ActionRenderer {
         }
     }
 
+    /// Returns the blocker of a bundle that keeps a part of a change that a user has rolled back.
+    async fn kept_rejection(&self, rejected: &RejectedChange, bundle: Digest) -> Option<Blocker> {
+        let comparison = rejected.comparison(bundle)?;
+        let kept = self.services.compare(comparison, &self.candidates(&comparison)).await;
+        rejected.blocker(&kept.ok().flatten().unwrap_or_else(KeptFields::unknown))
+    }
+
     async fn plan_one(
         &self,
         state: &State,
         checks: &Applications,
         (name, record): (&NamespacedName, &ObjectRecord),
+        overriding: &BTreeSet<NamespacedName>,
     ) -> Planned {
         let mut application = match checks.prepare(name, record) {
             PreparedApplication::Render(application) => application,
@@ -200,6 +222,15 @@ impl ActionRenderer {
             Err(finding) if finding.kind == ProblemType::NotPlanned => return (vec![finding], None),
             Err(finding) => Err(vec![finding.message]),
         };
+        if let Ok(rendering) = &result
+            && let Some(rejected) = RejectedChange::of(state, &application)
+            && !overriding.contains(name)
+            && let Some(blocker) = Box::pin(self.kept_rejection(&rejected, rendering.observed.bundle.digest)).await
+        {
+            let warning = Finding::new(ProblemType::Warning, blocker.message.clone());
+            let change = application.finish(Err(vec![blocker.message]));
+            return (vec![warning], Some((change, ApplicationRender::failed(record))));
+        }
         let (sources, values) = (application.sources.clone(), application.cluster_values.clone());
         let change = application.finish(result.as_ref().map(|it| it.observed.clone()).map_err(Clone::clone));
         let render = match result.ok().filter(|_| change.target.is_some()) {

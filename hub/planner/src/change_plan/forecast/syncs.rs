@@ -12,7 +12,11 @@ use windlass_decide::{
 };
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, State, command::BundleNotes, operations::operation};
 use windlass_hub_state::calendar;
-use windlass_model::{ids::NamespacedName, resource::ApplicationOperation, sources};
+use windlass_model::{
+    ids::NamespacedName,
+    resource::{ApplicationOperation, OVERRIDE_OPTION},
+    sources,
+};
 use windlass_protocol::message::BundleRef;
 
 use super::renders::ActionRenderer;
@@ -118,6 +122,13 @@ pub(super) async fn needs_plan(
             false
         }
     }
+}
+
+/// Returns whether an Application has a manual sync that accepts a change which a user has rolled back.
+pub(super) fn overrides(state: &State, planner: (&ActionRenderer, &Applications), name: &NamespacedName) -> bool {
+    let Ok(Some(AdmittedSync { record, requested, .. })) = AdmittedSync::of(state, planner, name) else { return false };
+    requested.sync.sync_options.iter().any(|option| option == OVERRIDE_OPTION)
+        || requests::takes_deferred_manifests(state, (name, &record), &requested.sync)
 }
 
 /// Starts the manual sync of an Application, or records why the planner would refuse it.

@@ -44,6 +44,13 @@ impl StandingReceivers {
         Self { renderer, applications: Arc::new(applications), cache: SearchCache::default(), found: Instant::now() }
     }
 
+    /// Leaves out receivers that their owner has dropped, although `state` does not show it.
+    pub(crate) fn without_dropped(mut self, state: &State, mut dropped: Vec<ObjectKey>) -> Self {
+        dropped.extend(stored::dropped(state));
+        self.cache.dropped = Some(with_descendants(state, dropped));
+        self
+    }
+
     fn start(&self, stored: Option<Awaited>) -> WaitStart {
         WaitStart { found: self.found, stored, broken: BTreeSet::new() }
     }
