@@ -55,7 +55,11 @@ fn charts_come_from_a_registry_with_a_password() -> Result<()> {
         let repository = Repository::new(format!("{}/charts", registry.address())).with_chart(chart("web"));
         let refused = sources.resolve(&repository, "1.2.0").await;
         ensure!(matches!(refused, Err(SourceError::Unauthorized { .. })), "{refused:?}");
-        ensure!(sources.check(&repository).await.is_err(), "the registry check passed without credentials");
+        // A registry may refuse its root and still serve public charts, so only credentials can fail the check.
+        sources.check(&repository).await?;
+        let wrong = Credentials::Basic { username: "ann".to_owned(), password: "wrong".to_owned() };
+        let refused = sources.check(&repository.clone().with_credentials(wrong)).await;
+        ensure!(refused.is_err(), "the registry check passed with a wrong password");
 
         let (username, password) = registry.credentials();
         let (username, password) = (username.to_owned(), password.to_owned());

@@ -241,7 +241,7 @@ async fn owned_objects(fleet: &Fleet) -> Result<()> {
     }
     for name in ["stranger-0", "denied-0"] {
         let found = response(fleet, &format!("logs?kind=Pod&resourceName={name}")).await;
-        ensure!(found.contains("does not belong"), "{name}: {found}");
+        ensure!(found.contains("(NotFound)"), "{name}: {found}");
     }
     let event = json!({"message": "about-the-pod",
         "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": "shop", "name": "main-0"}});

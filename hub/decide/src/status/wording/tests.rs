@@ -57,7 +57,8 @@ fn every_stored_phrase_occurs_in_the_source() {
     .concat();
     for (stored, _) in entries() {
         let literals = stored.trim_matches(['^', '~']).split('{').map(|piece| piece.rsplit('}').next().unwrap());
-        for literal in literals.flat_map(|literal| literal.split('|')) {
+        // The source builds a command apart from the sentence that quotes it.
+        for literal in literals.flat_map(|literal| literal.split(['|', '`'])) {
             assert!(source.contains(literal), "{literal:?} of {stored:?} is not in the source");
         }
     }
