@@ -74,7 +74,10 @@ class Application extends View {
                 : renderContent(
                     this.request(
                       "diff",
-                      async () => syncDiff((await api.subresource("GET", "applications", app, "managedresources", { query: { view: "differing" } })).items),
+                      async () =>
+                        syncDiff(
+                          (await api.subresource("GET", "applications", app, "managedresources", { query: { view: "differing" } })).items,
+                        ),
                       [app.version, every(10)],
                     ),
                   ),
