@@ -176,6 +176,7 @@ the check and retry the rollout",
                 check.question.job().is_none() && matches!(progress.latest, Some((_, CheckResult::Unanswered(_))))
             })?;
             let (check, cluster) = (&check.question, &self.state.assignment(name)?.cluster);
+            let cluster = self.state.cluster(cluster).map_or(cluster, |record| &record.name);
             let request = if check.query.is_empty() { "path" } else { "query" };
             Some(format!(
                 "repair the endpoint {} of the agent on cluster {cluster}, or correct the {request} of check {}. The \
